@@ -14,7 +14,7 @@ use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::Place;
 use crate::switchover::promote::{Options, Remains};
 use crate::switchover::steps::Done;
-use crate::switchover::{Answer, Known, Report};
+use crate::switchover::{Answer, Course, Known, Report};
 
 /// What both need to know.
 #[derive(Clone, Debug, clap::Args)]
@@ -208,16 +208,17 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
         return Ok(Exit::Ok);
     }
     let known = runtime.block_on(aloud("asking both clusters", options.look()))?;
+    let mut course = Course::Exact;
     if is_planned {
         let following = options.ready_to_switch(&known);
-        runtime.block_on(aloud(
+        course = runtime.block_on(aloud(
             "waiting until the standby follows closely",
             following,
         ))?;
     }
     describe(&known, &mut err).map_err(unwritten)?;
     if is_planned && known.promotion.is_none() {
-        let comparing = aloud("comparing what clients have seen", options.clients());
+        let comparing = aloud("comparing what clients have seen", options.clients(course));
         let (clients, locked_out) = runtime.block_on(comparing)?;
         for line in clients.lines() {
             writeln!(err, "clients  {line}").map_err(unwritten)?;
@@ -242,7 +243,7 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     }
     let shown = |done: &Done| show(done, &mut err);
     let report = if is_planned {
-        runtime.block_on(options.switch(&known, shown))?
+        runtime.block_on(options.switch(&known, course, shown))?
     } else {
         runtime.block_on(options.promote(&known, shown))?
     };
@@ -380,8 +381,8 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     if let Some(seconds) = report.seconds_without_writes {
         writeln!(
             out,
-            "Clients could not write for {seconds:.2} s. The old primary stays frozen: stop its members \
-             when convenient."
+            "Clients could not write for {seconds:.2} s. The old primary stays frozen, and still answers \
+             reads, with old values from now on: stop its members, or move all clients at once."
         )?;
     }
     if report.is_open_to_anybody {

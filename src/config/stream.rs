@@ -1,5 +1,7 @@
 //! Options of a replication: which keys, and how they are written.
 
+use std::time::Duration;
+
 use super::values::{at_least, choice, scope, stream};
 use super::{Client, Error};
 use crate::pipeline::HistoryPolicy;
@@ -109,6 +111,19 @@ pub struct StreamArgs {
         value_parser = choice(REVISIONS)
     )]
     revisions: Revisions,
+
+    /// How long a standby with the primary's revisions may need to catch up one revision at a time.
+    /// A longer backlog is merged, which is many times as fast; clients that ask for merged
+    /// revisions after a promotion are told "compacted". 0s merges beyond 500 entries.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_EXACT_REPLAY_MAX",
+        help_heading = "Limits",
+        default_value = humantime::format_duration(replica::EXACT_REPLAY_MAX).to_string(),
+        value_parser = humantime::parse_duration,
+        value_name = "TIME"
+    )]
+    exact_replay_max: Duration,
 }
 
 const HISTORY: &[(&str, HistoryPolicy)] = &[
@@ -138,6 +153,7 @@ impl StreamArgs {
             batch_bytes_max: self.batch_bytes_max,
             compaction: self.compaction,
             revisions: self.revisions,
+            exact_replay_max: self.exact_replay_max,
             check_every: None,
             obeys_resync: true,
             user: standby.user.clone(),

@@ -76,7 +76,7 @@ impl Record {
 }
 
 /// The ledger of a stream.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Ledger {
     stream: String,
     place: Place,
@@ -284,7 +284,9 @@ impl Ledger {
         self.rebase.is_some() || !self.left_over.is_empty()
     }
 
-    fn is_overgrown(&self) -> bool {
+    /// True if the next batch is to begin a new base.
+    #[must_use]
+    pub fn is_overgrown(&self) -> bool {
         let journals = self.place.next_journal - self.place.first_journal;
         self.journal_bytes > self.base_bytes.max(self.sizes.journal_bytes_min)
             || journals

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::Pipeline;
+use super::plan::Batch;
 use crate::etcd::ids::Revision;
 
 /// How a standby keeps to the primary's revisions.
@@ -11,18 +12,12 @@ use crate::etcd::ids::Revision;
 pub enum Alignment {
     /// It has them all, and this is its next one. It may be ahead.
     Next(Revision),
-    /// It lacks some, since several were merged: more can be.
+    /// Revisions are merged: it lacks some already, or is too far behind.
     Owing,
     /// It lacks so many that they are not made for a key with a lease either.
     OwingMany,
 }
 
-/// When more entries than this wait, their revisions are merged.
-pub(super) const ALIGNED_CLOSE_ENTRIES: usize = 500;
-/// It gets one revision at a time again once no more than this waited, so many times in a row: a
-/// primary at full speed would let the one after the other fall behind at once.
-pub(super) const CALM_ENTRIES: usize = 2;
-pub(super) const CALM_POLLS: u8 = 16;
 /// So many entries without a revision wait for the next one. A leader stops after 512 messages that
 /// are not acknowledged.
 pub(super) const RIDING_MAX: usize = 256;
@@ -65,38 +60,28 @@ impl Pipeline {
         (last.revision < next && is_small).then_some(time)
     }
 
-    /// True if an aligned standby has the revision already that comes last in the open batch.
+    /// True if an aligned standby merges revisions to catch up, or is ahead: it already has the
+    /// revision that comes last in the open batch.
     pub(super) fn must_merge(&self) -> bool {
         let Some(Alignment::Next(next)) = self.alignment else {
-            return false;
+            return self.alignment.is_some();
         };
         let last = self.planner.open().last();
         last.is_some_and(|last| last.revision < next)
     }
 
-    /// Gives an aligned standby so many more revisions one at a time, unless it catches up before:
-    /// those that came while a snapshot's history was replayed are as good as a part of it. If more
-    /// came than were replayed, the primary is faster than that, and they are merged.
-    pub fn replay_on(&mut self, revisions: usize) {
-        // After fewer of them not many wait.
-        if revisions > ALIGNED_CLOSE_ENTRIES {
-            self.replayed_on = revisions;
-            self.calm = 0;
+    /// The batch of exactly this revision, if it can be written together with the batches that
+    /// were just yielded. Anything else stays for [`Pipeline::poll`]: a change of users, a value
+    /// to be read, an entry at fault.
+    pub fn poll_revision(&mut self, revision: Revision) -> Option<Batch> {
+        self.align(Some(Alignment::Next(revision)));
+        // The next poll fails in the same way.
+        self.fill().ok()?;
+        let open = self.planner.open();
+        let is_plain = open.iter().all(|unit| unit.auth.is_empty());
+        if !is_plain || open.last()?.revision != revision {
+            return None;
         }
-    }
-
-    /// Whether an aligned standby gets one revision at a time.
-    pub(super) fn is_calm(&mut self) -> bool {
-        let waiting = self.queue.len();
-        if waiting <= CALM_ENTRIES {
-            self.calm = CALM_POLLS.min(self.calm + 1);
-        } else if waiting > ALIGNED_CLOSE_ENTRIES || self.calm < CALM_POLLS {
-            self.calm = 0;
-            self.replayed_on = self.replayed_on.saturating_sub(1);
-        }
-        if self.calm == CALM_POLLS || waiting > self.replayed_on + ALIGNED_CLOSE_ENTRIES {
-            self.replayed_on = 0;
-        }
-        self.calm == CALM_POLLS || self.replayed_on > 0
+        self.take_batch()
     }
 }

@@ -26,7 +26,6 @@ use raft::eraftpb::ConfState;
 
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
-use aligned::CALM_POLLS;
 use entry::{Committed, Entry, Op};
 use plan::{Batch, History, Limits, Planner, TooLarge, Unit, on_standby};
 use releases::{Judges, Releases};
@@ -148,10 +147,6 @@ pub struct Pipeline {
     /// The last revision that is wanted.
     until: Option<Revision>,
     alignment: Option<Alignment>,
-    /// How many times in a row next to nothing waited.
-    calm: u8,
-    /// Revisions that go one at a time though many wait: see [`Pipeline::replay_on`].
-    replayed_on: usize,
     /// What the entries in the open batch took in the log.
     open_bytes: usize,
     /// Entries without a revision are not to wait.
@@ -190,8 +185,6 @@ impl Pipeline {
             refused: None,
             until: None,
             alignment: None,
-            calm: CALM_POLLS,
-            replayed_on: 0,
             open_bytes: 0,
             writes_all: false,
             questions: Vec::new(),
@@ -314,13 +307,17 @@ impl Pipeline {
         {
             return Ok(Polled::Hold(time));
         }
+        let batch = self.take_batch();
+        Ok(batch.map_or(Polled::Idle, |batch| Polled::Batch(Box::new(batch))))
+    }
+
+    fn take_batch(&mut self) -> Option<Batch> {
         self.writes_all = false;
         self.open_bytes = 0;
-        let Some(batch) = self.planner.take() else {
-            return Ok(Polled::Idle);
-        };
+        let mut batch = self.planner.take()?;
         self.frozen = batch.units().last().and_then(|last| last.frozen);
-        Ok(Polled::Batch(Box::new(batch)))
+        batch.releases = self.releases();
+        Some(batch)
     }
 
     /// Values that were asked for; None for a key that the standby does not hold.
@@ -367,20 +364,20 @@ impl Pipeline {
             HistoryPolicy::Auto if is_behind => History::Last,
             HistoryPolicy::Auto => History::Keep,
         };
-        let is_calm = self.is_calm();
         let end = self.alignment.map(|alignment| match alignment {
-            Alignment::Next(next) if is_calm => next,
-            Alignment::Next(_) | Alignment::Owing | Alignment::OwingMany => Revision(i64::MAX),
+            Alignment::Next(next) => next,
+            Alignment::Owing | Alignment::OwingMany => Revision(i64::MAX),
         });
         let merges_leased = is_behind || self.alignment == Some(Alignment::OwingMany);
         self.planner.align(end, merges_leased);
         loop {
             if let Some(unit) = self.held.take() {
-                // A standby that is ahead must merge revisions, whatever keys they change.
-                let is_ahead = self.policy == HistoryPolicy::Auto && self.must_merge();
-                let history = if is_ahead { History::Last } else { history };
-                if let Some(back) = self.planner.push(unit, history)? {
-                    self.held = Some(back);
+                // No client gets to see the states between in merged revisions.
+                let merges = self.policy == HistoryPolicy::Auto && self.must_merge();
+                let history = if merges { History::Last } else { history };
+                let pushed = self.planner.push(unit, history);
+                self.held = pushed.map_err(|error| self.refused.insert(error.into()).clone())?;
+                if self.held.is_some() {
                     return Ok(());
                 }
             }

@@ -2,9 +2,7 @@
 
 use prost::Message as _;
 
-use super::aligned::{
-    ALIGNED_CLOSE_ENTRIES, FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME,
-};
+use super::aligned::{FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME};
 use super::*;
 use crate::etcd::ids::{ClusterId, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
@@ -513,66 +511,27 @@ fn a_value_is_read_while_entries_wait_for_a_revision() {
     assert_eq!(batch(&mut pipeline).0, [2, 3]);
 }
 
-/// One after the other a standby would fall behind again at once.
 #[test]
-fn a_standby_gets_one_revision_at_a_time_again_when_the_primary_rests() {
-    let mut pipeline = pipeline(HistoryPolicy::Keep);
-    let (mut index, mut at) = (0, 1);
-    // The next batch, after so many more entries.
-    let mut next = |count: usize| {
-        pipeline.push((0..count).map(|_| {
-            index += 1;
-            committed(index, put(&index.to_string(), "1"))
-        }));
-        pipeline.align(Some(Alignment::Next(Revision(at + 1))));
-        match pipeline.poll().unwrap() {
-            Polled::Batch(batch) => {
-                at = batch.units().last().unwrap().revision.0;
-                batch.units().len()
-            }
-            other => panic!("{other:?}"),
-        }
-    };
-    assert_eq!([next(2), next(0)], [1, 1]);
-    let merged = next(ALIGNED_CLOSE_ENTRIES + 1);
-    assert!(merged > 1, "{merged}");
-    let mut left = ALIGNED_CLOSE_ENTRIES + 1 - merged;
-    while left > 0 {
-        left -= next(0);
+fn a_backlog_of_any_length_goes_one_revision_at_a_time() {
+    let mut pipeline = pipeline(HistoryPolicy::Auto);
+    pipeline.push((1..=5_000).map(|index| committed(index, put(&(index % 3).to_string(), "1"))));
+    for revision in (2..=5_001).map(Revision) {
+        let batch = pipeline.poll_revision(revision).unwrap();
+        let made: Vec<_> = batch.units().iter().map(|unit| unit.revision).collect();
+        assert_eq!(made, [revision]);
     }
-    assert_eq!(next(20), 20);
-    for _ in 1..CALM_POLLS {
-        assert_eq!(next(2), 2);
-    }
-    assert_eq!(next(2), 1);
+    assert!(pipeline.poll_revision(Revision(5_002)).is_none());
 }
 
-/// What came while the history in a snapshot was replayed goes on like that, but not for ever.
 #[test]
-fn a_standby_gets_one_revision_at_a_time_after_a_replay() {
-    let close = ALIGNED_CLOSE_ENTRIES as u64;
-    // The sizes of batches until nothing waits.
-    let sizes = |many: u64, replayed| {
-        let mut pipeline = pipeline(HistoryPolicy::Keep);
-        pipeline.replay_on(replayed);
-        pipeline.push((1..=many).map(|index| committed(index, put(&index.to_string(), "1"))));
-        let (mut sizes, mut at) = (Vec::new(), 1);
-        while pipeline.resolved().0 < RaftIndex(many) || pipeline.is_ahead() {
-            pipeline.align(Some(Alignment::Next(Revision(at + 1))));
-            let (indexes, _) = batch(&mut pipeline);
-            at += i64::try_from(indexes.len()).unwrap();
-            sizes.push(indexes.len());
-        }
-        sizes
-    };
-    assert!(sizes(close + 100, 1_000).iter().all(|size| *size == 1));
-    let some = ALIGNED_CLOSE_ENTRIES + 20;
-    let replayed = sizes(close + 100, some);
-    assert!(replayed[..some - 1].iter().all(|size| *size == 1));
-    assert!(replayed[some - 1] > 1, "{replayed:?}");
-    // The primary is faster.
-    let merged = sizes(2 * close + 100, some);
-    assert!(merged[0] > 1, "{merged:?}");
+fn an_entry_at_fault_is_left_for_the_next_poll() {
+    let mut pipeline = pipeline(HistoryPolicy::Auto);
+    let mut unknown = committed(2, put("b", "1"));
+    unknown.entry.data = Bytes::from_static(b"\xff");
+    pipeline.push([committed(1, put("a", "1")), unknown]);
+    assert!(pipeline.poll_revision(Revision(2)).is_none());
+    assert_eq!(batch(&mut pipeline).0, [1]);
+    assert!(matches!(pipeline.poll(), Err(Error::Decode(_))));
 }
 
 #[test]

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claim::Wanted;
+use super::moved::Moved;
 use super::recorded::known;
-use super::standby::{Standby, read_all_revisions};
-use crate::etcd::ids::LeaseId;
+use super::standby::Standby;
+use crate::etcd::ids::{LeaseId, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
 
@@ -28,7 +29,9 @@ pub struct Shortfall {
     /// How many keys with a lease an aligned standby created in other revisions than the primary,
     /// so that locks and elections by them would be lost; None if it has revisions of its own
     /// anyway.
-    pub strayed: Option<usize>,
+    pub strayed: Option<u64>,
+    /// True if clients can notice that revisions were merged.
+    pub is_merged: bool,
     /// Users whose password it does not have.
     pub locked_out: BTreeSet<String>,
 }
@@ -38,25 +41,25 @@ pub struct Shortfall {
 /// # Errors
 /// As [`leases_of`].
 pub async fn shortfall<S: Standby>(standby: &mut S, stream: &str) -> Result<Shortfall, Fatal> {
-    let known = known(standby, stream, Wanted::Leases).await?;
+    let known = known(standby, stream, Wanted::Everything).await?;
     let locked_out = known.not_carried;
     if !known.checkpoint.aligned {
         return Ok(Shortfall {
             strayed: None,
+            is_merged: false,
             locked_out,
         });
     }
-    let scope = Scope::new(known.checkpoint.scope)
+    let scope = Scope::new(known.checkpoint.scope.clone())
         .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
-    let mut strayed = 0;
-    let read = read_all_revisions(standby, scope.standby_ranges(), |name, [created, _]| {
-        let key = scope.to_primary(&name);
-        let leased = key.and_then(|key| known.state.key(&key));
-        strayed += usize::from(leased.is_some_and(|leased| leased.created != created));
-    });
-    read.await?;
+    // Without a merge no key can have moved.
+    let moved = match known.checkpoint.merged {
+        Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
+        None => Moved::default(),
+    };
     Ok(Shortfall {
-        strayed: Some(strayed),
+        strayed: Some(moved.strayed),
+        is_merged: known.checkpoint.lacks_history() || !moved.keys.is_empty(),
         locked_out,
     })
 }

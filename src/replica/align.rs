@@ -1,14 +1,12 @@
 //! Keeps the standby at the primary's revisions. IO.
 //!
 //! ```text
-//!   primary  .. 7  8  9  10 11 12 13     one transaction for each revision while that is fast
-//!   standby  .. 7  8  9  -  -  12 13     enough; else some are merged, with padding in their place
+//!   primary  .. 7  8  9  10 11 12 13     one transaction for each revision; as a last resort
+//!   standby  .. 7  8  9  -  -  12 13     some are merged, with padding in their place
 //! ```
 //!
-//! So whoever goes on from a revision of the primary misses nothing: what was merged comes later
-//! than it came there. Where padding would hold up the stream, it is owed, and made when there is
-//! time; what is written meanwhile comes earlier than it came there. Only a promotion, which writes
-//! such keys once more, shows it to whoever goes on, and cannot do so for deleted keys.
+//! Keys go first and padding after them: until it is made, the standby owes revisions, and goes on
+//! merging. The checkpoint names the merged revisions, and a promotion compacts them away.
 
 use std::time::Instant;
 
@@ -28,9 +26,8 @@ pub enum Revisions {
     Any,
 }
 
-/// Revisions made at a time while there is nothing else to do. What comes meanwhile waits for them,
-/// some 50 ms beside a primary at full speed.
-const PADDED_MAX: i64 = 200;
+/// Revisions made at a time once the backlog is written. New entries wait for them, some 100 ms.
+const PADDED_MAX: i64 = 1_000;
 
 /// Revisions made before a key with a lease is created, at its right revision: half a second. If
 /// more are owed, the stream goes on without, and a lock that goes by this key would be lost in a

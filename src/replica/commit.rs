@@ -6,11 +6,13 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use super::Replica;
-use super::standby::{Failure, Standby};
+use super::events::Events;
+use super::standby::{Failure, Link, Standby};
 use super::writer::{self, Written};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::exit::Exit;
 use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::{Ledger, Record};
 use crate::pipeline::plan::{Batch, Nested, Write, enough_txn_ops, list_max, nest};
 use crate::pipeline::resolve::{Delta, Put, Value};
 use crate::pipeline::scope::Scope;
@@ -25,6 +27,11 @@ pub(super) trait Part: Sized {
 
     /// What the checkpoint says once it is written.
     fn advance(&self, checkpoint: &mut Checkpoint);
+
+    /// Which events of the primary the writes stand for.
+    fn events(&self) -> Events {
+        Events::None
+    }
 
     /// The revision that an aligned standby must have after it, where that matters.
     fn needs_revision(&self) -> Option<Revision> {
@@ -80,7 +87,16 @@ impl<S: Standby> Replica<S> {
     /// # Cancel safety
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
     pub(super) async fn commit<P: Part>(&mut self, part: P) -> Result<Written, Error> {
-        let (mut parts, mut all) = (vec![part], Written::default());
+        self.commit_all(vec![part]).await
+    }
+
+    /// The same for parts in this order.
+    pub(super) async fn commit_all<P: Part>(
+        &mut self,
+        mut parts: Vec<P>,
+    ) -> Result<Written, Error> {
+        parts.reverse();
+        let mut all = Written::default();
         match self.commit_parts(&mut parts, &mut all).await? {
             None => Ok(all),
             Some(failure) => Err(Error::TooLarge(failure)),
@@ -94,13 +110,17 @@ impl<S: Standby> Replica<S> {
         parts: &mut Vec<P>,
         all: &mut Written,
     ) -> Result<Option<Failure>, Error> {
-        while let Some(part) = parts.pop() {
+        loop {
+            if let Some(written) = self.commit_chain(parts).await? {
+                all.add(written);
+                continue;
+            }
+            let Some(part) = parts.pop() else {
+                return Ok(None);
+            };
             self.pad_before(&part).await?;
             match self.commit_whole(&part).await? {
-                Ok(written) => {
-                    all.revision = written.revision;
-                    all.attempts += written.attempts;
-                }
+                Ok(written) => all.add(written),
                 Err(failure) if part.is_single() => {
                     parts.push(part);
                     return Ok(Some(failure));
@@ -112,50 +132,23 @@ impl<S: Standby> Replica<S> {
                 }
             }
         }
-        Ok(None)
     }
 
     /// Writes a part in one transaction; the inner error is that the standby refuses its size.
     async fn commit_whole<P: Part>(&mut self, part: &P) -> Result<Result<Written, Failure>, Error> {
-        let delta = part.delta();
         // A ledger that grows smaller does so beside whole states only.
         let mut takes_step = self.is_streaming();
         let mut chunk_refused = None;
         loop {
-            let mut checkpoint = self.checkpoint.clone();
-            part.advance(&mut checkpoint);
-            if checkpoint.held_before <= checkpoint.index {
-                checkpoint.held_before = RaftIndex(0);
-            }
-            checkpoint.releases = self.pipeline.releases().or(checkpoint.releases);
-            checkpoint.batch += 1;
-            checkpoint.time = now();
-            let writes = part.writes(&self.options.scope);
-            let ops = writes.len();
-            let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
-                let enough = enough_txn_ops(ops);
-                let why = format!(
-                    "{ops} in one revision; --max-txn-ops={enough} on the standby is enough"
-                );
-                return Ok(Err(Failure::TooManyOps(why)));
+            let before = (&self.checkpoint, &self.ledger, self.at);
+            let (link, record, step) = match self.prepare(part, before, takes_step) {
+                Ok(prepared) => prepared,
+                Err(failure) => return Ok(Err(failure)),
             };
-            let state = self.pipeline.state();
-            let mut record = self.ledger.record(&delta, state.digest_key());
-            if takes_step {
-                let index = checkpoint.index;
-                self.ledger.add_step(&mut record, state, index);
-            }
-            checkpoint.ledger = record.place.clone();
-            let puts = record.puts.iter().cloned();
-            writes.extend(puts.map(|(key, value)| own_put(key, value)));
-            let delete = record.delete.iter().cloned();
-            writes.extend(delete.map(|range| Nested::Op(Write::Delete(range))));
-            match self.writer.write(writes, checkpoint.encode()).await {
+            match self.writer.write_chain(link, Vec::new()).await {
                 Ok(written) => {
                     self.ledger.recorded(record);
-                    self.note_strayed(&delta, written.revision);
-                    self.checkpoint = checkpoint;
-                    self.note_revision(written.revision);
+                    self.advance(step, written.revision);
                     return match chunk_refused {
                         Some(failure) if !self.ledger.shrink() => Err(Error::Ledger(failure)),
                         _ => Ok(Ok(written)),
@@ -174,6 +167,80 @@ impl<S: Standby> Replica<S> {
             }
         }
     }
+
+    /// The transaction for a part, when the standby has this checkpoint, ledger and revision.
+    pub(super) fn prepare(
+        &self,
+        part: &impl Part,
+        (before, ledger, at): (&Checkpoint, &Ledger, i64),
+        takes_step: bool,
+    ) -> Result<(Link, Record, Advance), Failure> {
+        let mut checkpoint = before.clone();
+        checkpoint.releases = self.pipeline.releases().or(checkpoint.releases);
+        part.advance(&mut checkpoint);
+        if checkpoint.held_before <= checkpoint.index {
+            checkpoint.held_before = RaftIndex(0);
+        }
+        checkpoint.batch += 1;
+        checkpoint.time = now();
+        let writes = part.writes(&self.options.scope);
+        let events = part.events().of(&writes);
+        if !events.fit(at + 1) {
+            checkpoint.note_merged(before.revision, at + 1);
+        }
+        let ops = writes.len();
+        let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
+            let enough = enough_txn_ops(ops);
+            let why =
+                format!("{ops} in one revision; --max-txn-ops={enough} on the standby is enough");
+            return Err(Failure::TooManyOps(why));
+        };
+        let (state, delta) = (self.pipeline.state(), part.delta());
+        let mut record = ledger.record(&delta, state.digest_key());
+        if takes_step {
+            ledger.add_step(&mut record, state, checkpoint.index);
+        }
+        checkpoint.ledger = record.place.clone();
+        let puts = record.puts.iter().cloned();
+        writes.extend(puts.map(|(key, value)| own_put(key, value)));
+        let delete = record.delete.iter().cloned();
+        writes.extend(delete.map(|range| Nested::Op(Write::Delete(range))));
+        let link = Link {
+            checkpoint: checkpoint.encode().into(),
+            writes,
+        };
+        Ok((
+            link,
+            record,
+            Advance {
+                checkpoint,
+                delta,
+                events,
+            },
+        ))
+    }
+
+    /// A transaction was applied in the standby's revision `at`.
+    pub(super) fn advance(&mut self, step: Advance, at: i64) {
+        self.note_strayed(&step.delta, at);
+        let before = std::mem::replace(&mut self.checkpoint, step.checkpoint);
+        // Another writer may have taken the revision that it was prepared for. The next checkpoint
+        // says so.
+        let merged = self.checkpoint.merged;
+        self.checkpoint.merged = before.merged.map(|known| known.with(merged)).or(merged);
+        if !step.events.fit(at) {
+            self.checkpoint.note_merged(before.revision, at);
+        }
+        self.report_merged(&before);
+        self.note_revision(at);
+    }
+}
+
+/// How a transaction changes the replica, once it is applied.
+pub(super) struct Advance {
+    pub(super) checkpoint: Checkpoint,
+    delta: Delta,
+    events: Events,
 }
 
 /// Seconds since 1970.
@@ -210,10 +277,17 @@ impl Part for Batch {
         checkpoint.revision = last.revision;
         checkpoint.compact_revision = last.compact_revision;
         checkpoint.frozen = last.frozen;
+        checkpoint.releases = self.releases.or(checkpoint.releases);
         let mut units = self.units().iter().rev();
         if let Some(members) = units.find_map(|unit| unit.members.as_ref()) {
             checkpoint.set_members(members);
         }
+    }
+
+    fn events(&self) -> Events {
+        let seen = self.units().iter().filter(|unit| !unit.changes.is_empty());
+        seen.map(|unit| Events::Of(unit.revision))
+            .fold(Events::None, Events::and)
     }
 
     fn needs_revision(&self) -> Option<Revision> {

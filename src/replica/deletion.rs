@@ -144,6 +144,10 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, writer::Error> {
         self.checkpoint.batch += 1;
         self.checkpoint.time = now();
+        // This transaction and the end of the lease make events in revisions of their own.
+        let reached = self.writer.written_at().unwrap_or_default() + 2;
+        self.checkpoint
+            .note_merged(self.checkpoint.revision, reached);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "keys to delete".to_owned();
             return Err(writer::Error::Refused(Failure::TooManyOps(why)));
@@ -162,21 +166,23 @@ fn kept(key: &Bytes, lease: LeaseId) -> Write {
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Writes a batch, as [`Self::commit`] does with any part. An entry that is too large for one
+    /// Writes batches, as [`Self::commit_all`] does any parts. An entry that is too large for one
     /// transaction, and that only deletes, goes another way.
     ///
     /// # Cancel safety
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
-    pub(super) async fn commit_batch(&mut self, batch: Batch) -> Result<Written, commit::Error> {
-        let (mut parts, mut all) = (vec![batch], Written::default());
+    pub(super) async fn commit_batches(
+        &mut self,
+        mut parts: Vec<Batch>,
+    ) -> Result<Written, commit::Error> {
+        parts.reverse();
+        let mut all = Written::default();
         while let Some(failure) = self.commit_parts(&mut parts, &mut all).await? {
             let entry = parts.pop().filter(Batch::only_deletes);
             let Some(entry) = entry else {
                 return Err(commit::Error::TooLarge(failure));
             };
-            let written = self.delete_by_lease(&entry).await?;
-            all.revision = written.revision;
-            all.attempts += written.attempts;
+            all.add(self.delete_by_lease(&entry).await?);
         }
         Ok(all)
     }
@@ -188,7 +194,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         };
         let digest_key = self.pipeline.state().digest_key();
         let mut record = self.ledger.journals_ahead(entry.delta(), digest_key);
-        checkpoint.releases = self.pipeline.releases().or(checkpoint.releases);
+        checkpoint.releases = entry.releases.or(checkpoint.releases);
         let deletion = Deletion {
             lease: Deletion::lease_of(unit.index, checkpoint.writer),
             is_attached: false,
@@ -223,7 +229,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Err(commit::Error::Unfinished(unit.index));
         }
         self.ledger.recorded(record);
-        self.checkpoint = checkpoint;
+        let before = std::mem::replace(&mut self.checkpoint, checkpoint);
+        self.report_merged(&before);
         // Those before it were ours, too.
         self.at = self.at.max(written.revision - 1);
         self.note_revision(written.revision);

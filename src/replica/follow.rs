@@ -1,8 +1,8 @@
 //! Follows the primary: committed entries in, batches written, durable index out. IO.
 //!
-//! One transaction is in flight at a time. What arrives meanwhile becomes the next batch: a low
-//! load makes small batches with little delay, a high load large ones, and nothing that shows in a
-//! key waits on a timer.
+//! One write is in flight at a time. Entries that arrive meanwhile become the next batch: a low
+//! load makes small batches with little delay, a high load large ones, and no change of a key waits
+//! on a timer. An aligned standby gets a batch for each revision, and several of them in a chain.
 //!
 //! A batch that changes users waits until the standby has them: the checkpoint must not pass what
 //! only its entries know, such as the hash of a password. A new user costs the standby one hash of
@@ -16,17 +16,18 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::chain::LINKS_MAX;
 use super::commit::{self, Writes};
 use super::proof::History;
 use super::standby::{Auth, Failure, Leases, Standby};
 use super::view::BatchView;
 use super::{Replica, writer};
 use crate::client::Members;
-use crate::etcd::ids::RaftIndex;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
 use crate::pipeline::plan::{Batch, Unit};
 use crate::pipeline::resolve::UnknownVersion;
-use crate::pipeline::{self, CommittedEntry, Judge, Polled};
+use crate::pipeline::{self, Alignment, CommittedEntry, Judge, Polled};
 
 /// What a replica follows.
 #[derive(Debug)]
@@ -176,28 +177,27 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.note_not_carried(stop).await?;
         }
         self.take_judge(input)?;
-        self.pipeline.align(self.alignment());
+        let alignment = self.next_alignment().await;
+        self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
         self.report_disagreements();
         self.show_unknown();
         let is_open = !input.entries.is_closed();
         match polled? {
             Polled::Batch(batch) => {
-                if batch.changes_auth() {
-                    self.bring_auth(stop).await?;
-                }
-                self.write(*batch, stop).await?;
+                self.write_next(*batch, alignment, stop).await?;
                 *due = Due::after_write();
                 input.durable.send_replace(self.checkpoint.index);
+                // A busy primary leaves no idle moment for that.
+                if is_open && self.is_owing() && self.pipeline.queued() == 0 {
+                    self.pay_some(stop).await?;
+                }
                 Ok(())
             }
             Polled::Read(keys) => self.provide(keys, stop).await,
             // Whoever closed the input waits for the end, perhaps with a snapshot.
             Polled::Idle | Polled::Hold(_) if is_open && self.is_owing() => {
-                // What is under way is guarded, and can be left.
-                let paid = stop.run_until_cancelled(self.pay()).await;
-                self.show();
-                Ok(paid.transpose().map(drop)?)
+                self.pay_some(stop).await
             }
             Polled::Idle if is_open && !self.former.is_empty() => self.end_former(stop).await,
             Polled::Idle => self.wait(input, due, stop).await,
@@ -269,7 +269,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         self.pipeline.write_all();
         match self.pipeline.poll()? {
-            Polled::Batch(batch) if !batch.changes_auth() => self.write(*batch, stop).await,
+            Polled::Batch(batch) if !batch.changes_auth() => self.write(vec![*batch], stop).await,
             // Users would have to come first: that is for the next process.
             Polled::Batch(_) | Polled::Read(_) | Polled::Hold(_) | Polled::Idle => Ok(()),
         }
@@ -290,30 +290,75 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    async fn write(&mut self, batch: Batch, stop: &CancellationToken) -> Result<(), End> {
-        let mut figures = BatchView {
+    /// The alignment for the next batch: a backlog that would take too long is merged.
+    async fn next_alignment(&mut self) -> Option<Alignment> {
+        let alignment = self.alignment()?;
+        // Asked also while revisions are owed, to notice the end of the backlog.
+        let merges = self.must_merge(self.pipeline.queued()).await;
+        Some(match alignment {
+            Alignment::Next(_) if merges => Alignment::Owing,
+            Alignment::Next(_) | Alignment::Owing | Alignment::OwingMany => alignment,
+        })
+    }
+
+    /// Writes a batch. If it is the standby's next revision, the waiting ones go with it.
+    async fn write_next(
+        &mut self,
+        batch: Batch,
+        alignment: Option<Alignment>,
+        stop: &CancellationToken,
+    ) -> Result<(), End> {
+        if batch.changes_auth() {
+            self.bring_auth(stop).await?;
+        }
+        let made = batch.units().last().map(|unit| unit.revision);
+        let Some(made) = made.filter(|made| alignment == Some(Alignment::Next(*made))) else {
+            return self.write(vec![batch], stop).await;
+        };
+        let started = Instant::now();
+        let later = (made.0 + 1..).take(LINKS_MAX - 1).map(Revision);
+        let mut batches = vec![batch];
+        batches.extend(later.map_while(|revision| self.pipeline.poll_revision(revision)));
+        let entries = batches.iter().map(|batch| batch.units().len()).sum();
+        self.write(batches, stop).await?;
+        self.backlog
+            .note(entries, started.elapsed(), self.pipeline.queued());
+        Ok(())
+    }
+
+    /// Makes some of the revisions that are owed. Each is guarded, so they can be left in flight.
+    async fn pay_some(&mut self, stop: &CancellationToken) -> Result<(), End> {
+        let paid = stop.run_until_cancelled(self.pay()).await;
+        self.show();
+        Ok(paid.transpose().map(drop)?)
+    }
+
+    async fn write(&mut self, batches: Vec<Batch>, stop: &CancellationToken) -> Result<(), End> {
+        let figures = batches.iter().map(|batch| BatchView {
             entries: batch.units().len(),
             ops: batch.ops(),
             bytes: batch.bytes(),
             took: Duration::ZERO,
-        };
-        let units = batch.units().iter();
-        let made: Vec<_> = units.map(|unit| (unit.index, unit.revision)).collect();
-        let granted = batch.units().iter().flat_map(|unit| &unit.delta.granted);
+        });
+        let mut figures: Vec<_> = figures.collect();
+        let units = || batches.iter().flat_map(Batch::units);
+        let made: Vec<_> = units().map(|unit| (unit.index, unit.revision)).collect();
+        let granted = units().flat_map(|unit| &unit.delta.granted);
         self.doubts.add(granted.copied());
         let started = Instant::now();
         let written = tokio::select! {
-            written = self.commit_batch(batch) => written,
+            written = self.commit_batches(batches) => written,
             () = out_of_patience(stop) => return Err(End::StoppedInFlight),
         };
         let written = written.map_err(|error| self.end_of(error))?;
-        figures.took = started.elapsed();
+        let took = started.elapsed();
+        figures.iter_mut().for_each(|batch| batch.took = took);
         self.shown.history.send_modify(|history| {
             for (index, revision) in made {
                 history.push(index, revision);
             }
         });
-        self.note(figures, written);
+        self.show_written(&figures, written);
         self.compact().await;
         Ok(())
     }
@@ -400,59 +445,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 tracing::debug!(error = %failure, revision, "compaction of the standby failed");
             }
         }
-    }
-
-    fn report_disagreements(&mut self) {
-        for (index, disagreement) in self.pipeline.take_disagreements() {
-            tracing::error!(
-                %index,
-                cause = ?disagreement.cause,
-                keys = ?disagreement.keys,
-                "members of the primary may have applied this entry differently; the standby gets \
-                 what most of them did"
-            );
-            self.shown
-                .follow
-                .send_modify(|view| view.disagreements.push(index));
-        }
-    }
-
-    /// Shows where the stream stands.
-    pub(super) fn show(&self) {
-        let (resolved, _) = self.pipeline.resolved();
-        let state = self.pipeline.state();
-        let mut parts = self.options.scope.parts();
-        let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
-        self.shown.follow.send_modify(|view| {
-            view.resolved = resolved;
-            view.durable = self.checkpoint.index;
-            view.primary_revision = self.checkpoint.revision;
-            view.standby_revision = self.at;
-            view.is_aligned = self.checkpoint.aligned;
-            view.strayed = self.strayed;
-            view.compact_revision = self.checkpoint.compact_revision;
-            view.queued = self.pipeline.queued();
-            view.keys = state.keys().len();
-            view.has_scope_keys = has_scope_keys;
-            view.leases = state.leases().len();
-            view.ledger_bytes = self.ledger.bytes();
-            view.is_frozen = self.checkpoint.frozen.is_some();
-        });
-    }
-
-    fn note(&self, batch: BatchView, written: writer::Written) {
-        if let Some(metrics) = &self.shown.metrics {
-            metrics.observe(&batch);
-        }
-        self.show();
-        let tallies = self.pipeline.tallies().iter();
-        self.shown.follow.send_modify(|view| {
-            view.batches += 1;
-            view.attempts += u64::from(written.attempts);
-            view.largest_batch.raise(&batch);
-            view.last_batch = batch;
-            view.tallies = tallies.map(|(kind, tally)| (*kind, *tally)).collect();
-        });
     }
 }
 

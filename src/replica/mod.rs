@@ -18,12 +18,15 @@
 mod ahead;
 mod align;
 mod auth;
+mod backlog;
+mod chain;
 mod check;
 mod claim;
 mod commit;
 pub mod compare;
 mod deletion;
 mod detach;
+mod events;
 mod follow;
 mod former;
 mod hold;
@@ -32,12 +35,15 @@ mod kept;
 mod leased;
 pub mod lock;
 mod metrics;
+mod moved;
+mod pace;
 mod promotion;
 mod proof;
 mod recorded;
 mod rejoin;
-mod request;
 pub mod resync;
+mod show;
+mod signal;
 pub mod standby;
 pub mod state_file;
 mod ttls;
@@ -60,11 +66,13 @@ use standby::Standby;
 pub use ahead::{leases_of, shortfall};
 pub use align::Revisions;
 pub use auth::{AuthView, Reconciler};
+pub use backlog::{EXACT_REPLAY_MAX, HURRIED_REPLAY_MAX};
 pub use check::Checked;
 pub use claim::{
     Claim, Contact, ContactError, Found, Wanted, check_not_promoted, first_contact, if_unreadable,
 };
 pub use commit::Error;
+pub use events::Events;
 pub use follow::{End, Input};
 pub use kept::Kept;
 pub use metrics::Metrics;
@@ -72,6 +80,7 @@ pub use promotion::{Attached, Promoting, promoted_user, take_user_back};
 pub use proof::{Agreement, Difference, History, Proof};
 pub use recorded::{Known, known, state_at};
 pub use rejoin::Rejoining;
+pub use signal::Signal;
 pub use view::{BatchView, Shown, View};
 pub use writer::{Error as WriteError, Writer, Written};
 
@@ -86,6 +95,8 @@ pub struct Options {
     pub batch_bytes_max: usize,
     pub compaction: CompactionPolicy,
     pub revisions: Revisions,
+    /// An aligned standby gets a backlog merged that would take longer one revision at a time.
+    pub exact_replay_max: Duration,
     /// How often the standby's keys are compared with the ledger, if ever.
     pub check_every: Option<Duration>,
     /// Whether a snapshot is waited for if somebody asked for that. A promotion takes the standby
@@ -109,6 +120,9 @@ pub struct Replica<S> {
     /// Keys with a lease that were created in another revision than on the primary, as far as we
     /// know.
     strayed: usize,
+    backlog: backlog::Backlog,
+    /// Lowered if the standby refuses a chain.
+    chain_bytes_max: usize,
     ledger: Ledger,
     /// Holds the primary state, which is ahead of the checkpoint by what is not written yet.
     pipeline: Pipeline,

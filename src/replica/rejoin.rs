@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::commit::now;
+use super::events::Events;
 use super::leased;
 use super::standby::{Failure, Guard, Standby, Stored};
 use super::writer::{self, Writer};
@@ -131,6 +132,7 @@ impl<S: Standby> Rejoining<S> {
         checkpoint: Checkpoint,
     ) -> Result<(), writer::Error> {
         self.batch += 1;
+        let events = Events::None.of(&writes);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "what the old primary holds".to_owned();
             return Err(writer::Error::Refused(Failure::TooManyOps(why)));
@@ -140,7 +142,11 @@ impl<S: Standby> Rejoining<S> {
             time: now(),
             ..checkpoint
         };
-        self.writer.write(writes, checkpoint.encode()).await?;
+        let written = self.writer.write(writes, checkpoint.encode()).await?;
+        if !events.fit(written.revision) {
+            self.checkpoint
+                .note_merged(checkpoint.revision, written.revision);
+        }
         Ok(())
     }
 }

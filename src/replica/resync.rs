@@ -110,6 +110,7 @@ async fn change<S: Standby>(
         marked.batch = 0;
         marked.holder = holder.cloned();
         let transaction = Transaction {
+            links: Vec::new(),
             guard: Guard::WrittenAt(stored.mod_revision),
             checkpoint_key: key.clone(),
             checkpoint: marked.encode().into(),

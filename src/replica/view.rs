@@ -11,6 +11,7 @@ use super::check::Checked;
 use super::install::Progress;
 use super::proof::History;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
 
 /// Where a replica shows what it does; clones show the same.
@@ -60,6 +61,8 @@ pub struct View {
     pub standby_revision: i64,
     /// Whether it is to be the primary's, too.
     pub is_aligned: bool,
+    /// Where its history is not the primary's all the same.
+    pub merged: Option<Merged>,
     /// Keys with a lease that were created in another revision than on the primary.
     pub strayed: usize,
     /// The standby's revision at which its history was compacted last, 0 for none.

@@ -19,9 +19,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::request;
 use super::standby::{
-    Answer, Failure, Guard, KeyValue, Leases, Pages, Standby, Stored, Transaction,
+    Answer, Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, request,
 };
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, Revision};
@@ -98,8 +97,15 @@ impl From<Error> for Fatal {
 pub struct Written {
     /// The standby's revision that holds it.
     pub revision: i64,
-    /// How many times it was sent.
+    /// How many requests were sent for it.
     pub attempts: u32,
+}
+
+impl Written {
+    pub(super) fn add(&mut self, later: Self) {
+        self.revision = later.revision;
+        self.attempts += later.attempts;
+    }
 }
 
 /// The only writer of a stream.
@@ -179,26 +185,39 @@ impl<S: Standby> Writer<S> {
         writes: Vec<Nested<Write>>,
         record: Vec<u8>,
     ) -> Result<Written, Error> {
+        let checkpoint = record.into();
+        self.write_chain(Link { checkpoint, writes }, Vec::new())
+            .await
+    }
+
+    /// The same for several batches, each in a revision of its own. A chain that was applied in
+    /// part is sent again whole.
+    ///
+    /// # Errors
+    /// As [`Writer::write`].
+    pub async fn write_chain(&mut self, first: Link, links: Vec<Link>) -> Result<Written, Error> {
         let transaction = Transaction {
             guard: self.guard,
             checkpoint_key: self.key.clone(),
-            checkpoint: record.into(),
+            checkpoint: first.checkpoint,
             replaces: self.replaces.clone(),
-            writes,
+            writes: first.writes,
+            links,
         };
+        let records: Vec<&Bytes> = transaction.records().collect();
         let mut attempts = 0;
         let revision = loop {
-            attempts += 1;
+            attempts += u32::try_from(records.len()).unwrap_or(1);
             match self.standby.write(&transaction).await {
                 Ok(Answer::Applied(revision)) => break revision,
-                Ok(Answer::GuardFailed) => match self.settle(&transaction.checkpoint).await? {
+                Ok(Answer::GuardFailed) => match self.settle(&records).await? {
                     Some(revision) => break revision,
                     None => return Err(self.never_ours()),
                 },
                 Err(failure @ Failure::NotApplied(_)) => self.wait(&failure).await,
                 Err(failure @ (Failure::Unknown(_) | Failure::NoSpace(_))) => {
                     self.wait(&failure).await;
-                    if let Some(revision) = self.settle(&transaction.checkpoint).await? {
+                    if let Some(revision) = self.settle(&records).await? {
                         break revision;
                     }
                 }
@@ -228,8 +247,7 @@ impl<S: Standby> Writer<S> {
     /// # Errors
     /// As [`Writer::write`].
     pub async fn check(&mut self) -> Result<(), Error> {
-        // No checkpoint is empty, so none is the one looked for, and the known one is expected.
-        self.settle(&Bytes::new()).await?;
+        self.settle(&[]).await?;
         self.recovered();
         Ok(())
     }
@@ -324,16 +342,19 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// Finds out whether the transaction that wrote `ours` was applied: the revision in which it
-    /// was, or none if the checkpoint is still the one before.
-    async fn settle(&mut self, ours: &Bytes) -> Result<Option<i64>, Error> {
+    /// Finds out whether the last of the records `ours` was written: the revision in which it was,
+    /// or none if the checkpoint is still an earlier one of ours.
+    async fn settle(&mut self, ours: &[&Bytes]) -> Result<Option<i64>, Error> {
         let key = self.key.clone();
         let mut found = self.read(&key).await?;
         if let (None, Some(replaced)) = (&found, self.replaces.clone()) {
             found = self.read(&replaced).await?;
         }
         match (found, self.guard) {
-            (Some(stored), _) if stored.value == *ours => Ok(Some(stored.mod_revision)),
+            (Some(stored), _) if ours.last() == Some(&&stored.value) => {
+                Ok(Some(stored.mod_revision))
+            }
+            (Some(stored), _) if ours.contains(&&stored.value) => Ok(None),
             (Some(stored), Guard::WrittenAt(revision)) if stored.mod_revision == revision => {
                 Ok(None)
             }
@@ -424,7 +445,7 @@ impl<S: Standby + Leases> Writer<S> {
     /// As [`Writer::write`].
     pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), Error> {
         loop {
-            self.settle(&Bytes::new()).await?;
+            self.settle(&[]).await?;
             let done = match call {
                 LeaseCall::Grant(ttl) => {
                     let granted = self.standby.grant(&[(lease, ttl)]).await;

@@ -1,56 +1,8 @@
 //! What Prometheus is told: each metric with its name, its help and where the page has its value.
 //! `deploy/guide/metrics.md` lists the same. Pure.
 
+use super::family::{Family, many, one};
 use super::page::Page;
-
-/// A metric. Its type follows from its name: what ends in `_total` is a counter.
-#[derive(Debug)]
-pub(super) struct Family {
-    /// Without `etcd_syncer_`.
-    pub(super) name: &'static str,
-    pub(super) help: &'static str,
-    pub(super) labels: &'static [&'static str],
-    pub(super) samples: Samples,
-}
-
-/// The values of the labels, and that of the metric.
-pub(super) type Labelled<'a> = (Vec<&'a str>, f64);
-
-/// Where its values stand.
-#[derive(Debug)]
-pub(super) enum Samples {
-    One(fn(&Page) -> f64),
-    Many(fn(&Page) -> Vec<Labelled<'_>>),
-}
-
-impl Family {
-    pub(super) fn is_counter(&self) -> bool {
-        self.name.ends_with("_total")
-    }
-}
-
-pub(super) const fn one(name: &'static str, help: &'static str, value: fn(&Page) -> f64) -> Family {
-    Family {
-        name,
-        help,
-        labels: &[],
-        samples: Samples::One(value),
-    }
-}
-
-pub(super) const fn many(
-    name: &'static str,
-    help: &'static str,
-    labels: &'static [&'static str],
-    values: fn(&Page) -> Vec<Labelled<'_>>,
-) -> Family {
-    Family {
-        name,
-        help,
-        labels,
-        samples: Samples::Many(values),
-    }
-}
 
 /// Whether the standby follows the primary, and how far it is behind.
 pub(super) const SYNC: &[Family] = &[
@@ -250,8 +202,13 @@ pub(super) const CLUSTERS: &[Family] = &[
     ),
     one(
         "standby_aligned",
-        "1 if the standby keeps the primary's revisions, so that clients notice nothing of a move.",
+        "1 if the standby keeps the primary's revisions.",
         |page| flag(page.revision.is_aligned),
+    ),
+    one(
+        "standby_merged_revision",
+        "Last revision that was merged, 0 for none: a promotion compacts the standby past it.",
+        |page| revision(page.revision.merged.map_or(0, |[_, last]| last)),
     ),
     one("primary_keys", "Live keys of the primary.", |page| {
         size(page.primary_state.keys)

@@ -48,6 +48,7 @@ impl RevisionPage {
             // One that holds nothing of the primary yet has no revision in common with it.
             is_aligned: view.is_aligned && view.durable > RaftIndex(0),
             strayed_keys: view.strayed,
+            merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
             standby_compact: view.compacted,
         }
     }

@@ -5,7 +5,8 @@ use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
-use super::families::{self, Family, Samples};
+use super::families;
+use super::family::{Family, Samples};
 use super::older;
 use super::page::Page;
 

@@ -16,6 +16,7 @@ mod board;
 mod certificates;
 mod events;
 mod families;
+mod family;
 mod history;
 mod keys;
 mod leases;

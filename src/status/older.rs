@@ -1,7 +1,8 @@
 //! Metrics by the names of earlier releases, for dashboards and alerts that use them. The values
 //! are those of their successors. Pure.
 
-use super::families::{Family, flag, float, many, one, revision, size};
+use super::families::{flag, float, revision, size};
+use super::family::{Family, many, one};
 use super::snapshot::SnapshotPage;
 
 /// A metric that is renamed keeps its former name here.

@@ -220,6 +220,9 @@ pub struct RevisionPage {
     /// elections by them would be lost in a switch-over.
     #[serde(default)]
     pub strayed_keys: usize,
+    /// The first and the last revision in which its history is not the primary's.
+    #[serde(default)]
+    pub merged: Option<[i64; 2]>,
 }
 
 /// Batches written to the standby.

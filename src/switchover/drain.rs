@@ -24,7 +24,7 @@ use crate::config::Client;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::replay;
+use crate::{replay, replica};
 
 /// What to do about entries that cannot be had.
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
@@ -116,7 +116,11 @@ impl Options {
             include_undetermined: false,
             until_index: None,
             until_revision: None,
-            replica: stream::options(&self.standby, &self.stream, held)?,
+            replica: replica::Options {
+                // Clients are waiting.
+                exact_replay_max: replica::HURRIED_REPLAY_MAX,
+                ..stream::options(&self.standby, &self.stream, held)?
+            },
             dump_state: None,
         };
         Box::pin(replay::run(

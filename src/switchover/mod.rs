@@ -21,6 +21,7 @@ mod ready;
 mod report;
 pub mod seed;
 pub mod steps;
+mod still;
 mod stream;
 mod survey;
 mod switch;
@@ -28,5 +29,6 @@ mod thaw;
 
 pub use advice::Advice;
 pub use known::Known;
+pub use ready::Course;
 pub use report::Report;
 pub use survey::{Answer, Status, Survey};

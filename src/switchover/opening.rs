@@ -59,13 +59,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     if promoting.record().step != Step::Open {
         // First what takes long: leases run out meanwhile.
         if is_aligned {
-            let touching = promoting.touch_merged();
-            let count = aloud("writing keys of merged revisions anew", touching).await?;
-            steps.done(format!(
-                "the standby has the primary's revisions; wrote {count} keys of merged ones anew, and \
-                 {} with a lease were created in others",
-                promoting.record().strayed_keys
-            ));
+            hide_merged(promoting, is_whole, steps).await?;
         }
         if !(is_aligned && is_whole) {
             let raising = promoting.raise_revision(seen);
@@ -102,12 +96,33 @@ pub async fn open<S: Standby + Auth + Leases>(
     })
 }
 
+/// Makes sure that merged revisions of an aligned standby mislead no client.
+async fn hide_merged<S: Standby>(
+    promoting: &mut Promoting<S>,
+    is_whole: bool,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let touching = promoting.touch_merged(is_whole);
+    let count = aloud("making up for merged revisions", touching).await?;
+    steps.done(format!(
+        "the standby has the primary's revisions; wrote {count} keys of merged ones anew, and {} \
+         with a lease were created in others",
+        promoting.record().strayed_keys
+    ));
+    if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
+        steps.done(format!(
+            "compacted at revision {revision}, past the merged ones"
+        ));
+    }
+    Ok(())
+}
+
 /// What clients see of it. `is_whole` if they have seen no revision that the standby does not have.
 fn advice(record: &Promotion, is_whole: bool) -> Advice {
     let is_aligned = record.checkpoint.aligned;
+    let is_merged = record.checkpoint.lacks_history() || record.rewritten_keys > 0;
     match (record.raised_to, record.strayed_keys) {
-        (0, 0) if is_aligned && is_whole => Advice::Same,
-        (0, _) if is_aligned && is_whole => Advice::SameButLocks,
+        (0, strayed) if is_aligned && is_whole => Advice::of_whole(is_merged, strayed),
         (0, _) => Advice::Below,
         (_, 0) if is_aligned => Advice::Beyond,
         _ => Advice::Ahead,

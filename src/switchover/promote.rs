@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future;
 use tokio::time::timeout;
@@ -12,7 +12,7 @@ use super::known::{BETWEEN_STATES, Known, check_room, half_installed};
 use super::report::Report;
 use super::steps::{Done, Steps};
 use super::survey::{Survey, sort_endpoints};
-use super::{opening, stream};
+use super::{opening, still, stream};
 use crate::client::{Role, aloud};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, RaftIndex};
@@ -51,15 +51,8 @@ const INDEX_MARGIN: u64 = 5_000;
 const INDEX_RAISED_MAX: u64 = 50_000;
 /// Revisions that clients may have seen beyond the last known one.
 const UNSEEN_REVISIONS: i64 = 5_000;
-/// A checkpoint that does not move for so long has all that a running process holds.
-const STILL: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A stream that moves for so long has a living primary, unless that is known to be lost.
-const MOVES_MAX: Duration = Duration::from_secs(10);
 /// How long the standby may take for the first writes.
 const TAKEN_WITHIN: Duration = Duration::from_secs(120);
-/// What a running syncer still holds of a lost primary is written within this time.
-const HELD_MAX: Duration = Duration::from_secs(600);
 
 impl Options {
     /// Finds out which members answer: one that hangs would cost its patience at each step, also
@@ -320,7 +313,7 @@ impl Options {
         steps: &mut Steps<'_>,
     ) -> Result<(replica::Replica<Etcd>, u64), Fatal> {
         check_room(&mut standby).await?;
-        let standing = self.still(&mut standby, known);
+        let standing = still::wait(&mut standby, &self.stream, &known.primary, self.force);
         let still = aloud("waiting until the stream stands still", standing).await?;
         steps.done(format!("the stream stands still at index {still}"));
         let draining = Box::pin(self.drain(known, steps));
@@ -396,32 +389,6 @@ impl Options {
     /// The checkpoint, and its revision.
     pub(super) async fn checkpoint(&self, standby: &mut Etcd) -> Result<(Checkpoint, i64), Fatal> {
         stream::checkpoint(standby, &self.stream).await
-    }
-
-    /// Waits until nobody moves the checkpoint any more, as a running syncer has written all that
-    /// it holds; its index.
-    async fn still(&self, standby: &mut Etcd, known: &Known) -> Result<RaftIndex, Fatal> {
-        let started = Instant::now();
-        let is_lost = !known.primary.members.is_empty() && !known.primary.takes_writes();
-        let moves_max = if is_lost { HELD_MAX } else { MOVES_MAX };
-        let mut last = (0, Instant::now());
-        loop {
-            let (checkpoint, revision) = self.checkpoint(standby).await?;
-            if revision != last.0 {
-                last = (revision, Instant::now());
-            }
-            if last.1.elapsed() >= STILL || (self.force && started.elapsed() >= MOVES_MAX) {
-                return Ok(checkpoint.index);
-            }
-            if started.elapsed() >= moves_max {
-                let message = "the stream is still moving: its primary takes writes, or the syncer still \
-                               writes what it holds. Name the members of a lost primary with \
-                               --primary-endpoints, and that is waited for; or use --force, and what \
-                               comes from now on is lost";
-                return Err(Fatal::new(Exit::Failed, message));
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
     }
 
     /// What clients leave behind on the primary.

@@ -10,7 +10,7 @@ use super::advice::Advice;
 use super::known::Known;
 use super::promote::Options;
 use super::steps::Steps;
-use super::stream;
+use super::{still, stream};
 use crate::client::{Cluster, aloud};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
@@ -34,14 +34,23 @@ pub(super) const INDEX_RAISED_MAX: u64 = 500_000;
 /// More revisions than this would take longer than ten minutes.
 const RAISED_MAX: i64 = 2_000_000;
 
+/// How the standby gets close enough to the primary for a switch-over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Course {
+    /// As it follows anyway.
+    Exact,
+    /// By merging revisions, as the primary makes them faster than it takes them one by one.
+    Merging,
+}
+
 impl Options {
     /// Makes sure that the primary can be frozen, and that the standby follows it.
     ///
     /// # Errors
     /// If not, with the remedy.
-    pub async fn ready_to_switch(&self, known: &Known) -> Result<(), Fatal> {
+    pub async fn ready_to_switch(&self, known: &Known) -> Result<Course, Fatal> {
         if known.promotion.is_some() {
-            return Ok(());
+            return Ok(Course::Exact);
         }
         let primary = self.connect().await?;
         primary.must_be_root().await.map_err(|error| {
@@ -49,17 +58,21 @@ impl Options {
             Fatal::new(error.exit, message)
         })?;
         if !self.frozen_for(&primary, known.cluster).await?.is_empty() {
-            return Ok(());
+            return Ok(Course::Exact);
         }
-        self.wait_for_standby(&primary).await
+        self.wait_for_standby(&primary, Course::Exact).await
     }
 
     /// Waits until the standby gets what the primary writes within a moment: the primary is not
-    /// frozen for longer than that.
-    async fn wait_for_standby(&self, primary: &Cluster) -> Result<(), Fatal> {
+    /// frozen for longer than that. Ends early if only merged revisions can get it there, unless
+    /// `course` allows them.
+    async fn wait_for_standby(&self, primary: &Cluster, course: Course) -> Result<Course, Fatal> {
         let (mut standby, _) = self.standby().await?;
-        let began = Instant::now();
+        let (began, mut before) = (Instant::now(), Duration::MAX);
         loop {
+            if course == Course::Merging {
+                still::hurry(&mut standby, &self.stream).await;
+            }
             let asked = Instant::now();
             // The question is an entry of the log, and so it is what the standby must get.
             let question = question::member(fastrand::u32(..));
@@ -71,40 +84,56 @@ impl Options {
             }
             let behind = asked.elapsed();
             let owed = self.owed(&mut standby).await?;
+            let is_aligned = owed.is_some();
+            let owed = owed.unwrap_or_default();
             if behind <= CLOSE && owed <= OWED_MAX {
-                return Ok(());
+                return Ok(course);
             }
-            if began.elapsed() > CLOSE_WITHIN {
+            let is_late = began.elapsed() > CLOSE_WITHIN;
+            if is_aligned && course == Course::Exact && (is_late || behind >= before) {
+                return Ok(Course::Merging);
+            }
+            if is_late {
                 let message = format!(
                     "the standby is {behind:.0?} behind and lacks {owed} revisions, and comes no closer: \
                      switch when the primary has less to do"
                 );
                 return Err(Fatal::new(Exit::Failed, message));
             }
+            before = behind;
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
 
+    /// The same, by merging revisions if it must be.
+    async fn bring_close(&self, primary: &Cluster, course: &mut Course) -> Result<(), Fatal> {
+        loop {
+            let waiting = Box::pin(self.wait_for_standby(primary, *course));
+            let needed = aloud("waiting until the standby follows closely", waiting).await?;
+            if std::mem::replace(course, needed) == needed {
+                return Ok(());
+            }
+        }
+    }
+
     /// Revisions that an aligned standby lacks: clients would wait until they are made.
-    async fn owed(&self, standby: &mut Etcd) -> Result<i64, Fatal> {
+    async fn owed(&self, standby: &mut Etcd) -> Result<Option<i64>, Fatal> {
         let (checkpoint, _) = self.checkpoint(standby).await?;
         let now = standby.about().await?.revision;
-        Ok(match checkpoint.aligned {
-            true => checkpoint.revision.0 - now,
-            false => 0,
-        })
+        Ok(checkpoint.aligned.then_some(checkpoint.revision.0 - now))
     }
 
     /// What a switch-over would mean for clients now, and which users could not log in.
     ///
     /// # Errors
     /// If the standby cannot be read.
-    pub async fn clients(&self) -> Result<(Advice, BTreeSet<String>), Fatal> {
+    pub async fn clients(&self, course: Course) -> Result<(Advice, BTreeSet<String>), Fatal> {
         let (mut standby, _) = self.standby().await?;
         let found = shortfall(&mut standby, &self.stream).await?;
         let advice = match found.strayed {
-            Some(0) => Advice::Same,
-            Some(_) => Advice::SameButLocks,
+            Some(strayed) => {
+                Advice::of_whole(found.is_merged || course == Course::Merging, strayed)
+            }
             None => Advice::Ahead,
         };
         Ok((advice, found.locked_out))
@@ -114,14 +143,15 @@ impl Options {
     pub(super) async fn prepare(
         &self,
         primary: &Cluster,
+        mut course: Course,
         kept: &Kept,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
-        self.wait_for_standby(primary).await?;
+        self.bring_close(primary, &mut course).await?;
         for _ in 0..PREPARED_MAX {
             let began_at = primary.index().await?;
             Box::pin(self.prepare_at(began_at, primary, kept, steps)).await?;
-            self.wait_for_standby(primary).await?;
+            self.bring_close(primary, &mut course).await?;
             let now = primary.index().await?;
             if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
                 break;

@@ -91,6 +91,7 @@ pub(super) fn options(
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::None,
         revisions: Revisions::Same,
+        exact_replay_max: replica::EXACT_REPLAY_MAX,
         check_every: None,
         obeys_resync: false,
         user: standby.user.clone(),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::known::Known;
 use super::promote::Options;
-use super::ready::INDEX_RAISED_MAX;
+use super::ready::{Course, INDEX_RAISED_MAX};
 use super::report::Report;
 use super::steps::{Done, Steps};
 use crate::client::{Cluster, Role};
@@ -47,9 +47,10 @@ impl Options {
     pub async fn switch(
         &self,
         known: &Known,
+        course: Course,
         mut show: impl FnMut(&Done),
     ) -> Result<Report, Fatal> {
-        let switching = self.switch_alone(known, Steps::new(&mut show));
+        let switching = self.switch_alone(known, course, Steps::new(&mut show));
         let mut report = match Box::pin(switching).await {
             Err(error) if error.exit == Exit::Fenced => {
                 return Err(self.told().await.unwrap_or(error));
@@ -64,7 +65,12 @@ impl Options {
         Ok(report)
     }
 
-    async fn switch_alone(&self, known: &Known, mut steps: Steps<'_>) -> Result<Report, Fatal> {
+    async fn switch_alone(
+        &self,
+        known: &Known,
+        course: Course,
+        mut steps: Steps<'_>,
+    ) -> Result<Report, Fatal> {
         let (mut standby, _) = self.standby().await?;
         let promotion = self.promotion(&mut standby).await?;
         if promotion.is_some() != known.promotion.is_some() {
@@ -94,7 +100,7 @@ impl Options {
         let kept = Kept::default();
         let _renewing = self.keep_leases(&kept);
         if before.is_empty() {
-            Box::pin(self.prepare(&primary, &kept, &mut steps)).await?;
+            Box::pin(self.prepare(&primary, course, &kept, &mut steps)).await?;
         }
         let began = Instant::now();
         let opening = self.freeze_and_open(&primary, &before, known, (kept, steps));

@@ -31,6 +31,10 @@ fn way(events: &[(usize, Event)]) -> Way {
     Way::new(FakeStandby::new(), Counted::Writes, events.iter().copied())
 }
 
+async fn merging(way: Way) -> Process {
+    Process::begin_merging(way, setup(), Duration::ZERO).await
+}
+
 /// Puts of so many keys in turn.
 fn puts(count: usize, keys: usize) -> impl Iterator<Item = InternalRaftRequest> {
     (0..count).map(move |number| put(&format!("{:04}", number % keys), &number.to_string(), 0))
@@ -91,7 +95,7 @@ async fn a_snapshot_does_not_wait_for_revisions_that_are_owed() {
     const SEEN: u64 = 6_000;
     const DATABASE: u64 = SEEN + 300;
     let primary = Primary::new(log(puts(6_300, 30)), &[DATABASE]);
-    let mut process = Process::begin(way(&[]), setup()).await;
+    let mut process = merging(way(&[])).await;
     let seen = primary.entries(RaftIndex(0), SEEN);
     process.stream_last(seen).await;
     let view = process.shown.follow.borrow().clone();
@@ -125,7 +129,7 @@ async fn an_emptied_standby_knows_how_much_it_held() {
 async fn keys_with_leases_are_merged_when_many_entries_wait() {
     let leased = (0..3_000).map(|number| put(&number.to_string(), "", 1));
     let way = way(&[]);
-    let mut process = Process::begin(way.clone(), setup()).await;
+    let mut process = merging(way.clone()).await;
     process
         .stream(log([grant(1)].into_iter().chain(leased)))
         .await;
@@ -141,7 +145,7 @@ async fn keys_with_leases_are_merged_when_many_entries_wait() {
 async fn a_process_that_pays_can_be_stopped_while_the_standby_is_silent() {
     let entries = || log(puts(700, 700));
     let undisturbed = way(&[]);
-    let mut process = Process::begin(undisturbed.clone(), setup()).await;
+    let mut process = merging(undisturbed.clone()).await;
     let end = process.stream_until(entries(), sleep(Duration::from_secs(1)));
     assert!(matches!(end.await, End::Stopped));
     let writes = undisturbed.names();
@@ -149,7 +153,7 @@ async fn a_process_that_pays_can_be_stopped_while_the_standby_is_silent() {
 
     let way = way(&[(paying, Event::Crash(false))]);
     let silent = way.dead();
-    let mut process = Process::begin(way, setup()).await;
+    let mut process = merging(way).await;
     let end = process.stream_until(entries(), silent.cancelled());
     let end = timeout(STUCK, end).await.unwrap();
     assert!(matches!(end, End::Stopped), "{end}");

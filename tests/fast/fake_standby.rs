@@ -222,7 +222,50 @@ impl State {
         self.under_way.push((at, transaction.clone()));
     }
 
-    fn apply(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    /// The limits that hold for all links of a chain together.
+    pub(crate) fn check_chain(&self, chain: &Transaction) -> Result<(), Failure> {
+        let lists = || {
+            chain
+                .links
+                .iter()
+                .map(|link| &link.writes)
+                .chain([&chain.writes])
+        };
+        let bytes = lists()
+            .flat_map(|writes| flat(writes))
+            .map(|write| write_bytes(&write));
+        if bytes.sum::<usize>() > self.request_bytes_max {
+            let what = "etcdserver: request is too large";
+            return Err(Failure::TooLarge(what.to_owned()));
+        }
+        if lists().map(|writes| writes.len() + 1).sum::<usize>() > self.txn_ops_max {
+            return Err(too_many_ops());
+        }
+        Ok(())
+    }
+
+    /// All copies of a chain arrive.
+    fn apply(&mut self, chain: &Transaction) -> Result<Answer, Failure> {
+        self.check_chain(chain)?;
+        let mut answer = self.apply_one(chain)?;
+        for (before, link) in chain.records().zip(&chain.links) {
+            let stored = self.keys.get(&chain.checkpoint_key);
+            answer = match stored.filter(|stored| stored.value == before) {
+                Some(stored) => self.apply_one(&Transaction {
+                    guard: Guard::WrittenAt(stored.modified),
+                    checkpoint_key: chain.checkpoint_key.clone(),
+                    checkpoint: link.checkpoint.clone(),
+                    replaces: None,
+                    writes: link.writes.clone(),
+                    links: Vec::new(),
+                })?,
+                None => Answer::GuardFailed,
+            };
+        }
+        Ok(answer)
+    }
+
+    fn apply_one(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
         let writes = flat(&transaction.writes);
         self.check(transaction, &writes)?;
         if !self.holds(transaction) {
@@ -287,11 +330,6 @@ impl State {
 
     /// What etcd refuses before it proposes a transaction.
     fn check(&self, transaction: &Transaction, writes: &[Write]) -> Result<(), Failure> {
-        let bytes: usize = writes.iter().map(write_bytes).sum();
-        if bytes > self.request_bytes_max {
-            let what = "etcdserver: request is too large";
-            return Err(Failure::TooLarge(what.to_owned()));
-        }
         let replaced = usize::from(transaction.replaces.is_some());
         let outermost = transaction.writes.len() + 1 + replaced;
         let compares = match transaction.guard {
@@ -306,8 +344,7 @@ impl State {
                 .iter()
                 .all(|entry| entry_fits(entry, limit - outermost));
         if !fits {
-            let what = "etcdserver: too many operations in txn request";
-            return Err(Failure::TooManyOps(what.to_owned()));
+            return Err(too_many_ops());
         }
         let puts = writes.iter().filter_map(|write| match write {
             Write::Put(put) => Some(&put.key),
@@ -393,6 +430,10 @@ fn write_bytes(write: &Write) -> usize {
         },
         Write::Delete(range) => range.start().len() + range.end().map_or(0, Bytes::len),
     }
+}
+
+fn too_many_ops() -> Failure {
+    Failure::TooManyOps("etcdserver: too many operations in txn request".to_owned())
 }
 
 fn no_answer() -> Failure {

@@ -16,7 +16,9 @@ use etcd_syncer::pipeline::plan::{
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{Changes, Delta, Put, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
-use etcd_syncer::replica::standby::{Answer, Etcd, Failure, Guard, Standby, Stored, Transaction};
+use etcd_syncer::replica::standby::{
+    Answer, Etcd, Failure, Guard, Link, Standby, Stored, Transaction,
+};
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
 use crate::harness::{Cluster, Version, read_keys, standby};
@@ -155,6 +157,7 @@ pub(crate) fn transaction(
     writes: Vec<Nested<Write>>,
 ) -> Transaction {
     Transaction {
+        links: Vec::new(),
         guard,
         checkpoint_key: checkpoint_key(),
         checkpoint: checkpoint.into(),
@@ -521,10 +524,51 @@ async fn refuses_what_is_too_large(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
+async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
+    // One key is put and deleted in turn, which a single transaction may not do.
+    let chain = |guard, links: usize| {
+        let link = |number: usize| Link {
+            checkpoint: number.to_string().into(),
+            writes: match number % 2 {
+                0 => vec![delete(between("a", "b")), put(format!("k{number}"), "")],
+                _ => vec![put("a", "again"), put(format!("k{number}"), "")],
+            },
+        };
+        Transaction {
+            links: (2..links + 2).map(link).collect(),
+            ..transaction(guard, "1", vec![put("a", "first"), put("k1", "")])
+        }
+    };
+    for is_taken in [false, true] {
+        let (mut standby, guard) = claimed(bench).await?;
+        let before = standby.about().await?.revision;
+        applied(standby.write(&chain(guard, 2)).await)?;
+        if is_taken {
+            bench.put(&checkpoint_key(), b"theirs").await?;
+        } else {
+            let answer = standby.write(&chain(guard, 7)).await?;
+            ensure!(answer == Answer::Applied(before + 8), "{answer:?}");
+            let keys = bench.contents().await?;
+            for number in 1..=8 {
+                let (_, modified, version) = keys[format!("k{number}").as_bytes()];
+                ensure!((modified, version) == (before + number, 1), "{keys:?}");
+            }
+        }
+        fails_guard(bench, &mut standby, &chain(guard, 7)).await?;
+    }
+    let (mut standby, guard) = claimed(bench).await?;
+    let answer = refused(bench, &mut standby, &chain(guard, 42)).await?;
+    ensure!(matches!(answer, Err(Failure::TooManyOps(_))), "{answer:?}");
+    Ok(())
+}
+
 async fn suite(bench: &impl Bench) -> Result<()> {
     says_who_it_is(bench).await.context("about")?;
     reads_one_key(bench).await.context("read")?;
     guards_each_transaction(bench).await.context("guards")?;
+    applies_a_chain_once_and_in_order(bench)
+        .await
+        .context("chain")?;
     tells_an_empty_standby(bench).await.context("empty")?;
     takes_nested_writes_whole(bench).await.context("nested")?;
     keeps_values(bench).await.context("kept values")?;

@@ -2,12 +2,14 @@
 
 mod deletion;
 mod holder;
+mod merged;
 mod place;
 mod promotion;
 mod record;
 
 pub use deletion::Deletion;
 pub use holder::Holder;
+pub use merged::Merged;
 pub use place::Place;
 pub use promotion::{Promotion, Step};
 pub use record::{Basis, Checkpoint, Error, Phase};

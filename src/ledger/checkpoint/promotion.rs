@@ -29,6 +29,9 @@ pub struct Promotion {
     /// Keys with a lease that an aligned standby created in other revisions than the primary. Locks
     /// and elections go by it, if the key had its lease from the beginning.
     pub strayed_keys: u64,
+    /// Keys without a lease that were written again, as they had another mod revision than on the
+    /// primary.
+    pub rewritten_keys: u64,
 }
 
 /// What is done of a promotion.
@@ -72,6 +75,7 @@ impl Promotion {
             user: self.user.clone(),
             raised_to: self.raised_to,
             strayed_keys: self.strayed_keys,
+            rewritten_keys: self.rewritten_keys,
             crc: 0,
         };
         let crc = crc32c::crc32c(&record.encode_to_vec());
@@ -104,6 +108,7 @@ impl Promotion {
             user: record.user,
             raised_to: record.raised_to,
             strayed_keys: record.strayed_keys,
+            rewritten_keys: record.rewritten_keys,
         })
     }
 }
@@ -129,6 +134,7 @@ mod tests {
                 user: "promoted".to_owned(),
                 raised_to: 5,
                 strayed_keys: 6,
+                rewritten_keys: 7,
             };
             let whole = written.encode();
             assert_eq!(Promotion::decode(&whole), Ok(written));

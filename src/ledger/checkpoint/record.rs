@@ -4,7 +4,7 @@
 use prost::Message as _;
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, Place};
+use super::{Deletion, Holder, Merged, Place};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -12,8 +12,10 @@ use crate::etcd::version::Version;
 use crate::pipeline::Span;
 use crate::pipeline::scope::{Prefixes, Rewrite};
 
-/// The layout this version writes. It reads the one before, too.
-const FORMAT: u32 = 4;
+/// The layout this version writes. It reads those of all releases before it, too.
+const FORMAT: u32 = 5;
+/// It does not say which revisions were merged.
+const FORMAT_WITHOUT_MERGED: u32 = 4;
 /// The keys of the standby have leases in it.
 const FORMAT_WITH_LEASES: u32 = 3;
 
@@ -70,6 +72,8 @@ pub struct Checkpoint {
     pub deletion: Option<Deletion>,
     /// A snapshot is to be compared with the standby's own keys, which are whole until then.
     pub resync: bool,
+    /// Where the history of an aligned standby is not the primary's.
+    pub merged: Option<Merged>,
 }
 
 /// What a stream is doing with its standby.
@@ -119,7 +123,7 @@ pub enum Error {
     /// A layout of another version of this program.
     #[error(
         "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which reads \
-         formats {FORMAT_WITH_LEASES} and {FORMAT}",
+         formats {FORMAT_WITH_LEASES} to {FORMAT}",
         if version.is_empty() { "of an unknown version" } else { version },
         env!("CARGO_PKG_VERSION")
     )]
@@ -174,6 +178,7 @@ impl Checkpoint {
             held_before: RaftIndex(0),
             deletion: None,
             resync: false,
+            merged: None,
         }
     }
 
@@ -203,6 +208,21 @@ impl Checkpoint {
         } else {
             self.phase = Phase::BY_CONTENT;
         }
+    }
+
+    /// Notes that the transaction from the primary's revision `from` to this checkpoint, which gets
+    /// the standby's revision `at`, gives an aligned standby another history.
+    pub fn note_merged(&mut self, from: Revision, at: i64) {
+        if self.aligned {
+            self.merged = Some(Merged::between(from, self.revision, at).with(self.merged));
+        }
+    }
+
+    /// True if the primary still serves revisions that an aligned standby has merged.
+    #[must_use]
+    pub fn lacks_history(&self) -> bool {
+        self.merged
+            .is_some_and(|merged| self.compact_revision < merged.hidden_by())
     }
 
     /// True if a snapshot is being compared with the standby's own keys, or must be.
@@ -275,6 +295,7 @@ impl Checkpoint {
             held_before: self.held_before.0,
             deletion: self.deletion.as_ref().map(Deletion::encode),
             resync: u32::from(self.resync),
+            merged: self.merged.map(Merged::encode),
         };
         let crc = checksum(&record);
         checkpointpb::Checkpoint { crc, ..record }.encode_to_vec()
@@ -287,7 +308,7 @@ impl Checkpoint {
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let mut record = checkpointpb::Checkpoint::decode(bytes).map_err(|_| Error::Bytes)?;
         let format = record.format;
-        if format != FORMAT && format != FORMAT_WITH_LEASES {
+        if !(FORMAT_WITH_LEASES..=FORMAT).contains(&format) {
             let version = record.version;
             return Err(Error::Format { format, version });
         }
@@ -310,6 +331,7 @@ impl Checkpoint {
             INSTALLING_BY_REVISIONS => installing(Basis::Revisions),
             other => return Err(Error::Phase(other)),
         };
+        let merged = decode_merged(&record);
         let ledger = Place::decode(&record.ledger.ok_or(Error::Bytes)?)?;
         let members = record.members.ok_or(Error::Bytes)?;
         let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
@@ -338,8 +360,17 @@ impl Checkpoint {
             held_before: RaftIndex(record.held_before),
             deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
             resync: record.resync != 0,
+            merged,
         })
     }
+}
+
+fn decode_merged(record: &checkpointpb::Checkpoint) -> Option<Merged> {
+    if record.format <= FORMAT_WITHOUT_MERGED && record.aligned != 0 {
+        let (first, last) = (Revision(1), Revision(record.revision));
+        return Some(Merged { first, last });
+    }
+    record.merged.map(Merged::decode)
 }
 
 fn decode_releases(releases: &[String]) -> Result<Option<Span>, Error> {
@@ -385,117 +416,5 @@ fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn checkpoint() -> Checkpoint {
-        Checkpoint {
-            primary: ClusterId(u64::MAX),
-            member: MemberId(2),
-            index: RaftIndex(3),
-            term: Term(4),
-            voters: vec![MemberId(1), MemberId(u64::MAX)],
-            learners: vec![MemberId(2)],
-            revision: Revision(5),
-            compact_revision: Revision(-1),
-            phase: Phase::Streaming,
-            writer: 6,
-            batch: 7,
-            ledger: Place {
-                generation: 8,
-                base_chunks: 9,
-                first_journal: 10,
-                next_journal: 11,
-                digest_key: [12; 32],
-            },
-            detaching: Some(LeaseId(-15)),
-            scope: Prefixes::default(),
-            time: 16,
-            releases: Some(Span {
-                lowest: Version::new(3, 4, 23),
-                highest: Version::new(3, 5, 33),
-            }),
-            frozen: Some(MemberId(17)),
-            holder: Some(Holder {
-                replica: 17,
-                url: "http://us".to_owned(),
-                since: 18,
-                others: vec!["http://others".to_owned()],
-            }),
-            aligned: true,
-            fingerprint: Some(Fingerprint(0)),
-            held_before: RaftIndex(19),
-            deletion: Some(Deletion {
-                lease: LeaseId(20),
-                is_attached: true,
-                index: RaftIndex(21),
-                term: Term(22),
-                fingerprint: Fingerprint(23),
-                revision: Revision(24),
-                next_journal: 25,
-            }),
-            resync: true,
-        }
-    }
-
-    #[test]
-    fn what_is_written_is_read_back() {
-        let mut written = checkpoint();
-        assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
-        for basis in [Basis::Ledger, Basis::Content, Basis::Revisions] {
-            written.phase = Phase::Installing {
-                index: RaftIndex(13),
-                term: Term(14),
-                basis,
-            };
-            assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
-        }
-        let record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
-        assert_eq!(record.scope, None, "every key");
-        written.scope = Prefixes {
-            include: vec!["a/".into(), "b/".into()],
-            exclude: vec!["a/tmp".into()],
-            rewrite: vec![Rewrite {
-                from: "b/".into(),
-                to: vec![0xff].into(),
-            }],
-        };
-        assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
-    }
-
-    #[test]
-    fn what_another_version_wrote_is_refused() {
-        let mut record = checkpointpb::Checkpoint::decode(&*checkpoint().encode()).unwrap();
-        record.phase = 9;
-        record.crc = 0;
-        record.crc = checksum(&record);
-        assert_eq!(
-            Checkpoint::decode(&record.encode_to_vec()),
-            Err(Error::Phase(9))
-        );
-        record.format = 1;
-        record.version = "9.1.0".to_owned();
-        let error = Checkpoint::decode(&record.encode_to_vec()).unwrap_err();
-        let version = "9.1.0".to_owned();
-        assert_eq!(error, Error::Format { format: 1, version });
-        assert!(
-            error.to_string().contains("by etcd-syncer 9.1.0"),
-            "{error}"
-        );
-        let mut longer = checkpoint().encode();
-        longer.extend([0xf8, 0x07, 0x01]);
-        assert_eq!(Checkpoint::decode(&longer), Err(Error::Unknown));
-        assert_eq!(Checkpoint::decode(b"\xff"), Err(Error::Bytes));
-        assert!(matches!(Checkpoint::decode(b""), Err(Error::Format { .. })));
-    }
-
-    #[test]
-    fn no_bit_may_change() {
-        let whole = checkpoint().encode();
-        for bit in 0..whole.len() * 8 {
-            let mut changed = whole.clone();
-            changed[bit / 8] ^= 1 << (bit % 8);
-            assert!(Checkpoint::decode(&changed).is_err(), "bit {bit}");
-        }
-    }
-}
+#[path = "record_tests.rs"]
+mod tests;

@@ -10,6 +10,7 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
+use crate::pipeline::Span;
 use crate::pipeline::resolve::{AuthChange, Changes, Delta, Put, Value};
 
 /// What one entry adds to a batch: its position, and the part of its effect that is replicated.
@@ -65,6 +66,8 @@ pub struct Batch {
     bytes: usize,
     /// Keys with a lease need not have their revisions.
     pub(super) merges_leased: bool,
+    /// The releases of etcd that may apply the entry after it, if they are known.
+    pub releases: Option<Span>,
 }
 
 /// What each operation costs in a request beside its key and value: tags, lengths and the lease.
@@ -195,12 +198,13 @@ impl Batch {
         if self.units.len() < 2 {
             return None;
         }
-        let merges_leased = self.merges_leased;
+        let (merges_leased, releases) = (self.merges_leased, self.releases);
         let mut first = self.units;
         let second = first.split_off(first.len() / 2);
         let rebuild = |units: Vec<Unit>| {
             let mut batch = Self {
                 merges_leased,
+                releases,
                 ..Self::default()
             };
             units.into_iter().for_each(|unit| batch.add(unit));

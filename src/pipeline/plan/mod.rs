@@ -97,7 +97,7 @@ impl Planner {
 
     /// The standby has the primary's revisions, and a batch ends with this one: the standby's next,
     /// or a later one to merge what comes before it. Then every end and every beginning of a key
-    /// still goes into a revision of its own, as clients that saw it must see it again. So does the
+    /// still goes into a revision of its own, which keeps create revisions apart. So does the
     /// creation of a key with a lease, as locks and elections go by its revision, unless that would
     /// take too long: then `merges_leased`.
     pub fn align(&mut self, end: Option<Revision>, merges_leased: bool) {
@@ -110,30 +110,42 @@ impl Planner {
     /// # Errors
     /// [`TooLarge`] if no transaction of the standby could hold the entry.
     pub fn push(&mut self, unit: Unit, history: History) -> Result<Option<Unit>, TooLarge> {
-        let changes = &unit.changes;
-        if self.open.units().is_empty() {
-            self.check_alone(&unit)?;
-        } else {
-            // Each put may split a range of the batch in two, which adds one operation more.
-            let ops = self.open.ops() + 2 * changes.puts.len() + changes.deletes.len();
-            let bytes = self.open.bytes() + weight(changes) + journal_weight(&unit.delta);
-            let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
-            let again = history == History::Keep && self.open.touches(changes)
-                || self
-                    .end
-                    .is_some_and(|end| self.open.ends_before(&unit, end));
-            let is_apart = if unit.auth.is_empty() {
-                self.open.changes_auth() && !changes.is_empty() && self.end.is_none()
-            } else {
-                self.open.ops() > 0
-            };
-            let is_carried = !changes.is_empty() || !unit.delta.is_empty();
-            if is_apart || is_carried && (is_full || again) {
-                return Ok(Some(unit));
-            }
+        if self.goes_first(&unit, history) {
+            return Ok(Some(unit));
         }
+        self.check_alone(&unit)?;
         self.open.add(unit);
         Ok(None)
+    }
+
+    /// True if the open batch must be written before this entry.
+    fn goes_first(&self, unit: &Unit, history: History) -> bool {
+        let (open, changes) = (&self.open, &unit.changes);
+        let Some(last) = open.units().last() else {
+            return false;
+        };
+        // Also for a revision without a net effect.
+        if self.end.is_some_and(|end| open.ends_before(unit, end)) {
+            return true;
+        }
+        // Entries without a revision would cost an aligned standby one if they went alone.
+        let rides =
+            self.end == Some(unit.revision) && last.revision < unit.revision && open.ops() == 0;
+        if rides && self.check_alone(unit).is_ok() {
+            return false;
+        }
+        // Each put may split a range of the batch in two, which adds one operation more.
+        let ops = open.ops() + 2 * changes.puts.len() + changes.deletes.len();
+        let bytes = open.bytes() + weight(changes) + journal_weight(&unit.delta);
+        let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
+        let again = history == History::Keep && open.touches(changes);
+        let is_apart = if unit.auth.is_empty() {
+            open.changes_auth() && !changes.is_empty() && self.end.is_none()
+        } else {
+            open.ops() > 0
+        };
+        let is_carried = !changes.is_empty() || !unit.delta.is_empty();
+        is_apart || is_carried && (is_full || again)
     }
 
     /// The entries in the open batch.

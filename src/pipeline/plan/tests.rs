@@ -114,7 +114,7 @@ fn a_key_touched_twice_ends_the_batch_or_keeps_its_last_state() {
     ));
 }
 
-/// Where batches end, of puts "+", deletes "-" and puts with a lease "l" of one key each.
+/// Where batches end, of puts "+", deletes "-", both at once "0", and puts with a lease "l".
 fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
     let mut planner = Planner::new(LIMITS);
     planner.align(Some(Revision(end)), merges_leased);
@@ -123,6 +123,7 @@ fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
         let (kind, name) = change.split_at(1);
         let mut unit = match kind {
             "-" => unit(index, vec![], vec![KeyRange::single(&key(name))]),
+            "0" => unit(index, vec![], vec![]),
             _ => unit(index, vec![put(name, "")], vec![]),
         };
         if kind == "l" {
@@ -154,6 +155,7 @@ fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
 fn an_aligned_standby_gets_what_clients_must_see_again_in_its_own_revision() {
     let nothing: [u64; 0] = [];
     assert_eq!(ends(1, false, &["+a", "+b", "+c"]), [1, 2]);
+    assert_eq!(ends(1, false, &["+a", "0b", "+c"]), [1, 2], "no net effect");
     assert_eq!(ends(2, false, &["+a", "+b", "+c"]), [2], "ahead by one");
     let behind = |log| ends(i64::MAX, false, log);
     assert_eq!(behind(&["+a", "+b", "+a", "-c"]), nothing);

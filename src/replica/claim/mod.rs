@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::Backlog;
 use super::check::Checks;
 use super::deletion::Deleting;
 use super::standby::{Guard, Leases, Standby};
 use super::ttls::Doubts;
 use super::writer::Writer;
-use super::{Options, Reconciler, Replica, Revisions, Shown, pipeline};
+use super::{Options, Reconciler, Replica, Revisions, Shown, chain, pipeline};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
@@ -178,13 +179,9 @@ impl<S: Standby + Leases> Found<S> {
             return Ok(None);
         };
         let ledger::Loaded { state, ledger } = held;
-        let auth = Reconciler::new(
-            &options.user,
-            options.access,
-            Given::restored(state.auth(), ledger.not_carried()),
-            shown.auth.clone(),
-            shown.trouble.clone(),
-        );
+        let given = Given::restored(state.auth(), ledger.not_carried());
+        let (view, trouble) = (shown.auth.clone(), shown.trouble.clone());
+        let auth = Reconciler::new(&options.user, options.access, given, view, trouble);
         let mut replica = Replica {
             writer,
             milestones: Milestones::new(checkpoint.revision, at),
@@ -193,6 +190,8 @@ impl<S: Standby + Leases> Found<S> {
             at,
             others: 0,
             strayed: 0,
+            backlog: Backlog::default(),
+            chain_bytes_max: chain::BYTES_MAX,
             ledger,
             checks: Checks::new(options.check_every),
             doubts: Doubts::default(),

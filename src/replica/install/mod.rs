@@ -13,18 +13,20 @@
 //!   installed, and with its journal. So the ledger keeps saying exactly what the standby holds,
 //!   and after a crash the next installation starts there, with whatever snapshot there is then.
 //! - An aligned standby gets what happened since its revision as it happened, one revision at a
-//!   time, if the snapshot's history reaches back so far.
+//!   time, if the snapshot's history reaches back so far and there is time (`backlog`).
 //! - The last transaction says that the standby is at the snapshot's index.
 
 mod content;
 mod diff;
+mod error;
 mod past;
 mod piece;
 mod progress;
+mod read;
 mod revisions;
 mod run;
 
 pub use diff::{Diff, Tally};
+pub use error::Error;
 pub use piece::{Piece, Target};
 pub use progress::{Progress, Stage};
-pub use run::Error;

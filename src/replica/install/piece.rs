@@ -11,6 +11,7 @@ use crate::ledger::checkpoint::{Basis, Checkpoint, Phase};
 use crate::pipeline::plan::{self, Write};
 use crate::pipeline::resolve::{Changes, Delta, KeyMeta, Put, Value};
 use crate::pipeline::scope::Scope;
+use crate::replica::Events;
 use crate::replica::commit::Part;
 
 /// What to write, and what the standby is known to hold then.
@@ -24,6 +25,8 @@ pub struct Piece {
     pub rest: Delta,
     /// The primary's revision after it, if it is what that revision did.
     pub revision: Option<Revision>,
+    /// Which events of the primary it stands for.
+    pub events: Events,
     /// An aligned standby must not have it in an earlier revision than this one.
     pub not_before: Option<Revision>,
     /// Where the standby is once this is written, if that is all.
@@ -71,9 +74,16 @@ impl Piece {
 
     /// Adds what the ledger is to know beside keys and new leases.
     pub(super) fn with_rest(mut self, rest: Delta) -> Self {
-        let granted = std::mem::take(&mut self.rest.granted);
-        self.rest = Delta { granted, ..rest };
+        self.add_rest(rest);
         self
+    }
+
+    fn add_rest(&mut self, later: Delta) {
+        let mut granted = std::mem::take(&mut self.rest.granted);
+        let revoked: BTreeSet<_> = later.revoked.iter().collect();
+        granted.retain(|(lease, _)| !revoked.contains(lease));
+        granted.extend(later.granted);
+        self.rest = Delta { granted, ..later };
     }
 
     /// The two as one, if there is an earlier one.
@@ -98,12 +108,8 @@ impl Piece {
         self.deletes.extend(later.deletes);
         self.deletes.sort();
         (self.revision, self.end) = (later.revision, later.end);
-        let mut granted = std::mem::take(&mut self.rest.granted);
-        granted.extend(later.rest.granted);
-        self.rest = Delta {
-            granted,
-            ..later.rest
-        };
+        self.events = self.events.and(later.events);
+        self.add_rest(later.rest);
     }
 }
 
@@ -162,6 +168,10 @@ impl Part for Piece {
         checkpoint.frozen = end.frozen;
     }
 
+    fn events(&self) -> Events {
+        self.events
+    }
+
     fn needs_revision(&self) -> Option<Revision> {
         self.revision.or(self.not_before)
     }
@@ -170,7 +180,13 @@ impl Part for Piece {
         let rest = &mut self.rest;
         let lists = [rest.revoked.len(), rest.granted.len(), rest.reputs.len()];
         let count = self.rows.len() + self.deletes.len() + lists.iter().sum::<usize>();
-        let mut second = Self::default();
+        if self.events != Events::None {
+            self.events = Events::Mixed;
+        }
+        let mut second = Self {
+            events: self.events,
+            ..Self::default()
+        };
         if count == 0 {
             let (first, later) = rest.auth.take()?.split()?;
             rest.auth = Some(first);

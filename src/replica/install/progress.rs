@@ -31,6 +31,8 @@ pub struct Progress {
 pub enum Stage {
     /// The database is read and checked.
     Reading,
+    /// Its history is written one revision at a time, so the standby is whole at every moment.
+    Replaying,
     /// What differs is written.
     Writing,
     /// The standby is at the snapshot's index.
@@ -43,6 +45,7 @@ impl Stage {
     pub fn name(self) -> &'static str {
         match self {
             Self::Reading => "reading the snapshot",
+            Self::Replaying => "replaying its history; the standby can be promoted",
             Self::Writing => "writing what differs",
             Self::Done => "done",
         }

@@ -2,25 +2,23 @@
 //! aligned standby stays at the primary's revisions. Pure over a [`PageSource`].
 
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::pipeline::resolve::{Delta, KeyMeta, Lease, PrimaryState};
+use crate::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Delta, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
+use crate::replica::Events;
 use crate::replica::commit::Part as _;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, Made};
 
 use super::piece::{Piece, Row};
 
-/// More revisions than this are not replayed: what differs is written at once, and padded. At 1,000
-/// a second these take five minutes.
-const REPLAYED_MAX: i64 = 300_000;
-
-/// Whether the snapshot has all that happened since `held`, and that is little enough.
+/// Whether the snapshot has all that happened since `held`.
 pub(super) fn reach_back(contents: &Contents, held: Revision) -> bool {
-    contents.compaction.revision() <= held && contents.revision.0 - held.0 <= REPLAYED_MAX
+    contents.compaction.revision() <= held
 }
 
-/// Hands out a piece for each revision after `held`, and brings `before` there. The last one is
-/// returned: it goes together with what follows all keys.
+/// Sends a piece for each revision after `held`, and brings `before` there, until `send` returns
+/// false. The piece of the snapshot's last revision is returned instead: it goes together with the
+/// end of the installation.
 ///
 /// # Errors
 /// If the snapshot is not as etcd writes it.
@@ -29,7 +27,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
     contents: &Contents,
     (before, held): (&mut PrimaryState, Revision),
     scope: &Scope,
-    mut send: impl FnMut(Piece),
+    mut send: impl FnMut(Piece) -> bool,
 ) -> Result<Piece, snapshot::Error> {
     // Keys must find the leases that they are attached to.
     let mut last = Piece {
@@ -37,16 +35,16 @@ pub(super) fn replay<S: PageSource + ?Sized>(
         ..Piece::default()
     };
     before.apply(last.delta());
+    let mut goes_on = true;
     snapshot::revisions(source, held, |made| {
+        if !goes_on {
+            return;
+        }
         let piece = piece(made, before, scope);
         before.apply(piece.delta());
-        if last.revision.is_none() {
-            last = Piece {
-                rest: std::mem::take(&mut last.rest),
-                ..piece
-            };
-        } else {
-            send(std::mem::replace(&mut last, piece));
+        last = piece.after(Some(std::mem::take(&mut last)));
+        if last.revision < Some(contents.revision) {
+            goes_on = send(std::mem::take(&mut last));
         }
     })?;
     Ok(last)
@@ -67,10 +65,18 @@ fn piece(made: Made, before: &PrimaryState, scope: &Scope) -> Piece {
         ..Piece::default()
     };
     for (key, kept) in made.keys {
+        if scope.contains(&key) {
+            piece.events = Events::Of(made.revision);
+        }
         let Some(kept) = kept else {
             piece.deletes.push(key);
             continue;
         };
+        // This lease ended before the snapshot was taken, which has no TTL for it. If the standby
+        // is promoted before that revision, the key must not stay for ever.
+        if kept.lease != LeaseId(0) && before.lease(kept.lease).is_none() {
+            piece.rest.granted.push((kept.lease, DEFAULT_LEASE_TTL_MIN));
+        }
         let meta = KeyMeta {
             created: kept.created,
             modified: made.revision,
@@ -81,5 +87,7 @@ fn piece(made: Made, before: &PrimaryState, scope: &Scope) -> Piece {
         let value = scope.contains(&key).then_some(kept.value);
         piece.rows.push(Row { key, meta, value });
     }
+    piece.rest.granted.sort_unstable();
+    piece.rest.granted.dedup();
     piece
 }

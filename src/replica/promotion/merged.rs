@@ -1,52 +1,82 @@
-//! What merged revisions leave to do before clients come to an aligned standby. IO.
+//! Keeps merged revisions from misleading the clients that come to an aligned standby. IO.
 //!
-//! A key that was written in revision 11 of the primary may have been written in revision 12 here,
-//! as 11 and 12 were merged. A client that saw it on the primary goes on from 12, and would never
-//! learn that the key now has another revision than it knows. So each such key is written once
-//! more, with the value that it has.
+//! The standby is compacted past them, so reads and watches there end with "compacted".
+//!
+//! A key that was written in revision 11 of the primary may have been written in revision 12 here.
+//! A client that goes on from a later revision would never learn that, and its compare-and-swap
+//! would fail for ever. So each such key is written once more, with the value that it has, in a
+//! revision of its own: Kubernetes takes one revision for one object.
 
 use bytes::Bytes;
 
 use super::Promoting;
-use crate::etcd::ids::{LeaseId, Revision};
-use crate::replica::standby::{Failure, Standby, read_all_revisions};
-use crate::replica::writer;
+use crate::etcd::ids::LeaseId;
+use crate::replica::moved::Moved;
+use crate::replica::standby::Standby;
+use crate::replica::{leased, writer};
+
+/// Keys that get a revision each, in about a second. More are written together, and compacted away
+/// with the merged revisions: then every watch is told.
+const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
     /// Brings an aligned standby to the primary's revision, and writes every key anew that was
     /// written in another revision there; how many. Those with a lease are written anyway.
+    /// `watches_go_on` unless the standby will be compacted beyond all that clients have seen.
     ///
     /// # Errors
     /// As [`Self::attach_keys`].
-    pub async fn touch_merged(&mut self) -> Result<usize, writer::Error> {
+    pub async fn touch_merged(&mut self, watches_go_on: bool) -> Result<usize, writer::Error> {
         let last = self.record.checkpoint.revision;
-        self.writer.raise_revision(&self.stream, last.0).await?;
-        let merged = self.persist(async |this| this.merged(last).await);
-        let (merged, strayed) = merged.await?;
+        let at = self.writer.raise_revision(&self.stream, last.0).await?;
+        if self.record.checkpoint.merged.is_none() {
+            return Ok(0);
+        }
+        let finding = self.persist(async |this| {
+            Moved::find(this.writer.standby(), &this.scope, &this.state, last).await
+        });
+        let Moved { keys, strayed } = finding.await?;
+        let count = keys.len();
         self.record.strayed_keys = strayed;
-        let count = merged.len();
-        self.put_leases(merged).await?;
+        self.record.rewritten_keys = self.record.rewritten_keys.max(count as u64);
+        let keys = keys.into_iter().map(|key| (key, LeaseId(0)));
+        if watches_go_on && count <= ONE_BY_ONE_MAX {
+            for key in keys {
+                self.put_leases(vec![key]).await?;
+            }
+        } else {
+            self.touch_together(keys.collect(), at).await?;
+        }
         Ok(count)
     }
 
-    /// The standby's names of the keys that it has from another revision, up to `last`; and how
-    /// many with a lease were created in another one.
-    async fn merged(&mut self, last: Revision) -> Result<(Vec<(Bytes, LeaseId)>, u64), Failure> {
-        let (mut merged, mut strayed) = (Vec::new(), 0);
-        let (scope, state) = (&self.scope, &self.state);
-        let note = |name: Bytes, [created, modified]: [Revision; 2]| {
-            let Some(known) = scope.to_primary(&name).and_then(|key| state.key(&key)) else {
-                return;
-            };
-            let is_leased = state.lease(known.lease).is_some();
-            strayed += u64::from(is_leased && created != known.created);
-            let is_seen = modified == known.modified || modified > last;
-            if !is_seen && !is_leased {
-                merged.push((name, LeaseId(0)));
-            }
+    /// `at`: the standby's revision before.
+    async fn touch_together(
+        &mut self,
+        keys: Vec<(Bytes, LeaseId)>,
+        at: i64,
+    ) -> Result<(), writer::Error> {
+        let (step, last) = (self.record.step, self.record.checkpoint.revision);
+        let touching = leased::put(keys, async |puts| {
+            let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
+            self.record.checkpoint.note_merged(last, next);
+            self.note(step, puts).await
+        });
+        touching.await.map(drop)
+    }
+
+    /// Compacts the standby past its merged revisions; the first revision that is left.
+    ///
+    /// # Errors
+    /// As [`Self::attach_keys`].
+    pub async fn compact_merged(&mut self) -> Result<Option<i64>, writer::Error> {
+        let Some(merged) = self.record.checkpoint.merged else {
+            return Ok(None);
         };
-        let standby = self.writer.standby();
-        read_all_revisions(standby, scope.standby_ranges(), note).await?;
-        Ok((merged, strayed))
+        let revision = merged.hidden_by().0;
+        self.writer.raise_revision(&self.stream, revision).await?;
+        self.persist(async |this| this.standby().compact(revision).await)
+            .await?;
+        Ok(Some(revision))
     }
 }

@@ -87,6 +87,7 @@ impl<S: Standby> Replica<S> {
             user: String::new(),
             raised_to: 0,
             strayed_keys: 0,
+            rewritten_keys: 0,
         };
         let stream = &self.options.stream;
         let writer = self.writer.into_writer_of(reserved::promotion_key(stream));

@@ -7,6 +7,7 @@ mod auth;
 mod etcd;
 mod leases;
 mod pages;
+pub(super) mod request;
 
 use std::future::Future;
 
@@ -35,6 +36,24 @@ pub struct Transaction {
     pub replaces: Option<Bytes>,
     /// The writes, arranged for the standby's limit with one place left for the checkpoint.
     pub writes: Vec<Nested<Write>>,
+    /// Transactions that follow it, each in a revision of its own. With them it is a chain: see
+    /// [`Standby::write`].
+    pub links: Vec<Link>,
+}
+
+/// A transaction whose guard is that the record has the value that the one before it wrote.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Link {
+    pub checkpoint: Bytes,
+    pub writes: Vec<Nested<Write>>,
+}
+
+impl Transaction {
+    /// The values that the record takes, in order.
+    pub fn records(&self) -> impl Iterator<Item = &Bytes> {
+        let later = self.links.iter().map(|link| &link.checkpoint);
+        std::iter::once(&self.checkpoint).chain(later)
+    }
 }
 
 /// The condition of a transaction.
@@ -73,7 +92,8 @@ pub struct KeyValue {
 /// The public client API of one etcd cluster, as far as replication needs it. Each call is one
 /// attempt with a deadline; the caller decides what to do about a failure.
 pub trait Standby: Send {
-    /// Tries to apply a transaction, once.
+    /// Tries to apply a transaction, once. A chain goes on from the link that is next, and the
+    /// answer is about its last one; after a failure any number of its links may be applied.
     fn write(
         &mut self,
         transaction: &Transaction,

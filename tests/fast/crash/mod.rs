@@ -2,6 +2,7 @@
 //! brings it to where it would be.
 
 mod deletion;
+mod history;
 mod ledgers;
 pub(crate) mod primary;
 pub(crate) mod process;

@@ -15,7 +15,9 @@ use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Judge};
 use etcd_syncer::replica::install::Target;
 use etcd_syncer::replica::standby::{Auth, Leases, Standby};
-use etcd_syncer::replica::{End, Found, Input, Options, Replica, Revisions, Shown};
+use etcd_syncer::replica::{
+    EXACT_REPLAY_MAX, End, Found, Input, Options, Replica, Revisions, Shown,
+};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -60,6 +62,11 @@ pub(crate) async fn take<S: Standby + Leases>(standby: S) -> Result<Replica<S>, 
     take_with(standby, options(Revisions::Any), Shown::default()).await
 }
 
+/// The same as a promotion does it: an aligned standby stays aligned.
+pub(crate) async fn take_as_it_is<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
+    take_with(standby, options(Revisions::Same), Shown::default()).await
+}
+
 fn options(revisions: Revisions) -> Options {
     Options {
         stream: STREAM.to_owned(),
@@ -69,6 +76,7 @@ fn options(revisions: Revisions) -> Options {
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::Follow,
         revisions,
+        exact_replay_max: EXACT_REPLAY_MAX,
         check_every: None,
         obeys_resync: true,
         user: OURS.to_owned(),
@@ -96,6 +104,15 @@ impl<S: Standby + Auth + Leases> Process<S> {
     pub(crate) async fn begin_checking(standby: S, setup: Setup) -> Self {
         let options = Options {
             check_every: Some(Duration::from_secs(3600)),
+            ..options(setup.revisions)
+        };
+        Self::begin_with(standby, setup, options).await
+    }
+
+    /// One that merges a backlog which would take longer than this.
+    pub(crate) async fn begin_merging(standby: S, setup: Setup, after: Duration) -> Self {
+        let options = Options {
+            exact_replay_max: after,
             ..options(setup.revisions)
         };
         Self::begin_with(standby, setup, options).await

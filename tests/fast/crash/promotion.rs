@@ -75,7 +75,7 @@ async fn promote(way: &Way) -> Result<Opened, Fatal> {
     promote_after(way, PRIMARY).await
 }
 
-async fn promote_after(way: &Way, primary: Primary) -> Result<Opened, Fatal> {
+pub(super) async fn promote_after(way: &Way, primary: Primary) -> Result<Opened, Fatal> {
     let mut promoting = fence(way).await?;
     open(
         &mut promoting,
@@ -102,7 +102,7 @@ async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
             let record = Promotion::decode(&stored.value).unwrap();
             Promoting::resume(standby, STREAM, (record, stored.mod_revision)).await
         }
-        None => Ok(process::take(standby).await?.fence().await?),
+        None => Ok(process::take_as_it_is(standby).await?.fence().await?),
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, MemberId, Revision};
@@ -61,6 +62,8 @@ struct Calls {
 pub(crate) struct Way {
     pub(crate) keys: FakeStandby,
     pub(crate) users: FakeAuth,
+    /// How long a transaction or a chain takes.
+    pub(crate) delay: Duration,
     calls: Arc<Mutex<Calls>>,
     dead: CancellationToken,
 }
@@ -85,6 +88,7 @@ impl Way {
         Self {
             keys,
             users: FakeAuth::new(true),
+            delay: Duration::ZERO,
             calls: Arc::new(Mutex::new(calls)),
             dead: CancellationToken::new(),
         }
@@ -199,6 +203,17 @@ fn only<T>(mut answers: Vec<Result<T, Failure>>) -> Result<T, Failure> {
 
 impl Standby for Way {
     async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+        if !self.delay.is_zero() {
+            tokio::time::sleep(self.delay).await;
+        }
+        // Each link of a chain is a call of its own, so a chain can end after any of them.
+        for links in 0..transaction.links.len() {
+            let mut begun = transaction.clone();
+            begun.links.truncate(links);
+            self.keys.state().check_chain(transaction)?;
+            let write = async |this: &mut Self| this.keys.write(&begun).await;
+            self.write_one("link", write).await?;
+        }
         let write = async |this: &mut Self| this.keys.write(transaction).await;
         self.write_one("transaction", write).await
     }

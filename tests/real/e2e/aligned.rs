@@ -9,8 +9,8 @@ use etcd_client::{
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Keys, META_PREFIX, Stored, Version, Workload, at_one_revision, attach, cases, merged,
-    read_keys, report, wait_phase,
+    Cluster, Keys, META_PREFIX, Stored, Version, Workload, at_one_revision, attach, attach_seeded,
+    cases, merged, read_keys, report, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -129,21 +129,19 @@ async fn each_revision_is_the_same() -> Result<()> {
 async fn a_quiet_primary_costs_no_revision() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync().start();
     let standby = Cluster::builder(Version::V3_6).no_fsync().start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let (primary, mut standby) = tokio::try_join!(primary, standby)?;
     let mut client = primary.client().await?;
-    // The first checkpoint cost the standby a revision, which the next ones absorb.
-    for number in 0..300 {
-        client.put("a", number.to_string(), None).await?;
-    }
-    assert_exact(&primary, &standby, 1).await?;
+    client.put("a", "", None).await?;
+    let mut syncer = attach_seeded(&primary, &mut standby).await?;
+    client.put("a", "again", None).await?;
+    assert_exact(&primary, &standby, 0).await?;
     let lease = client.lease_grant(600, None).await?.id();
     client.compact(2, None).await?;
     client
         .alarm(AlarmAction::Get, AlarmType::None, None)
         .await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_exact(&primary, &standby, 1).await?;
+    assert_exact(&primary, &standby, 0).await?;
     // What waits for a revision is no lag, and the stream is in sync.
     let committed = primary.status(0).await?.raft_index();
     let is_current = |status: &Value| {
@@ -161,7 +159,7 @@ async fn a_quiet_primary_costs_no_revision() -> Result<()> {
 
     let options = PutOptions::new().with_lease(lease);
     client.put("lock", "mine", Some(options)).await?;
-    assert_exact(&primary, &standby, 1).await?;
+    assert_exact(&primary, &standby, 0).await?;
     let late = client.lease_grant(600, None).await?.id();
     let urls = primary.client_endpoints().join(",");
     let args = ["--yes", "--primary-endpoints", &urls];
@@ -187,10 +185,11 @@ struct Held {
 async fn moved(from: Version, to: Version) -> Result<()> {
     let primary = Cluster::builder(from).no_fsync().start();
     let standby = Cluster::builder(to).no_fsync().start();
-    let (primary, standby) = tokio::try_join!(primary, standby)?;
-    let syncer = attach(&primary, &standby, &[]).await?;
+    let (primary, mut standby) = tokio::try_join!(primary, standby)?;
     let mut client = primary.client().await?;
-    let work = Workload::new(13).clients(8).operations(8_000).keys(200);
+    client.put("first", "", None).await?;
+    let syncer = attach_seeded(&primary, &mut standby).await?;
+    let work = Workload::new(13).clients(8).operations(4_000).keys(200);
     let mut working = tokio::spawn(work.run_on(primary.client_endpoints()));
     tokio::time::sleep(Duration::from_millis(500)).await;
     let lease = client.lease_grant(600, None).await?.id();
@@ -210,9 +209,7 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     let args = ["--yes", "--primary-endpoints", &urls];
     let done = report("switch", &standby, &args).await;
     let done = done.with_context(|| syncer.log().unwrap_or_default())?;
-    // Some keys got their lease later, and were created in a revision that was merged.
-    let clients = done["clients"].as_str();
-    ensure!(matches!(clients, Some("same" | "same_but_locks")), "{done}");
+    ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
     println!("{from:?} -> {to:?}: {}", done["steps"]);
     // Where it is lower, a client with a password that only writes hangs.
     let index = |status: StatusResponse| status.raft_index();

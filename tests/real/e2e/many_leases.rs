@@ -128,8 +128,7 @@ async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
     let count = count()?;
     let cluster = |version| Cluster::builder(version).no_fsync().start();
     let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    // The revisions that an aligned standby lacks after a burst have their own price at a switch.
-    let mut syncer = attach(&primary, &other, &["--revisions=any"]).await?;
+    let mut syncer = attach(&primary, &other, &[]).await?;
     begin(&primary, count).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let (place, told) = watch::channel(primary.client_endpoints());

@@ -10,6 +10,7 @@ mod differential;
 mod drained;
 mod emptied;
 mod harmless;
+mod history;
 mod in_sync;
 mod install;
 mod leases;

@@ -1,20 +1,22 @@
 //! The real standby: what a stream does there, by etcd's public client API.
 
 mod auth;
-mod transaction;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_client::proto::{PbTxnOpResponse, PbTxnResponse};
 use etcd_client::{Compare, CompareOp, GetOptions, ResponseHeader, Txn, TxnOp};
+use futures_util::future;
 use futures_util::stream::{self, StreamExt};
 
-use super::{About, Answer, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction};
+use super::{
+    About, Answer, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, request,
+};
 use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::Scope;
-use transaction::txn;
 
 /// A standby reached over the network.
 #[derive(Debug)]
@@ -36,8 +38,10 @@ impl From<etcd_client::KeyValue> for KeyValue {
     }
 }
 
+const TXN: &str = "/etcdserverpb.KV/Txn";
+
 /// How many puts of padding are under way at a time.
-const PUTS_AT_A_TIME: usize = 64;
+const PUTS_AT_A_TIME: usize = 256;
 
 /// Beyond this length of an operation list no standby is asked whether it takes it.
 const TXN_OPS_PROBED_MAX: usize = 4096;
@@ -82,6 +86,17 @@ impl Etcd {
     }
 }
 
+/// Which transaction of a chain was applied, counted from 0.
+fn applied(answer: &PbTxnResponse) -> Option<usize> {
+    if answer.succeeded {
+        return Some(0);
+    }
+    let Some(PbTxnOpResponse::ResponseTxn(next)) = &answer.responses.first()?.response else {
+        return None;
+    };
+    Some(applied(next)? + 1)
+}
+
 fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let options = GetOptions::new().with_range(range.request_end());
@@ -90,16 +105,20 @@ fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
 
 impl Standby for Etcd {
     async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
-        let scope = self.scope.as_ref();
-        let asked = self
-            .cluster
-            .call(|mut to| async move { to.client.txn(txn(transaction, scope)).await });
-        let response = asked.await?;
-        if !response.succeeded() {
+        let request = &request::txn(transaction, self.scope.standby_ranges());
+        let links = transaction.links.len();
+        // One copy for each revision: in whatever order they arrive, each does the next one.
+        let asked = self.cluster.call(|to| async move {
+            let copies = (0..=links).map(|_| to.call(TXN, request.clone()));
+            let answers = future::try_join_all(copies).await;
+            answers.map_err(etcd_client::Error::GRpcStatus)
+        });
+        let answers: Vec<PbTxnResponse> = asked.await?;
+        let Some(last) = answers.iter().find(|answer| applied(answer) == Some(links)) else {
             return Ok(Answer::GuardFailed);
-        }
-        match response.header() {
-            Some(header) => Ok(Answer::Applied(header.revision())),
+        };
+        match &last.header {
+            Some(header) => Ok(Answer::Applied(header.revision)),
             None => Err(Failure::Unknown("an answer without a header".to_owned())),
         }
     }

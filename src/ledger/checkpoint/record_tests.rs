@@ -1,0 +1,135 @@
+//! The checkpoint as it is stored.
+
+use super::*;
+
+fn checkpoint() -> Checkpoint {
+    Checkpoint {
+        primary: ClusterId(u64::MAX),
+        member: MemberId(2),
+        index: RaftIndex(3),
+        term: Term(4),
+        voters: vec![MemberId(1), MemberId(u64::MAX)],
+        learners: vec![MemberId(2)],
+        revision: Revision(5),
+        compact_revision: Revision(-1),
+        phase: Phase::Streaming,
+        writer: 6,
+        batch: 7,
+        ledger: Place {
+            generation: 8,
+            base_chunks: 9,
+            first_journal: 10,
+            next_journal: 11,
+            digest_key: [12; 32],
+        },
+        detaching: Some(LeaseId(-15)),
+        scope: Prefixes::default(),
+        time: 16,
+        releases: Some(Span {
+            lowest: Version::new(3, 4, 23),
+            highest: Version::new(3, 5, 33),
+        }),
+        frozen: Some(MemberId(17)),
+        holder: Some(Holder {
+            replica: 17,
+            url: "http://us".to_owned(),
+            since: 18,
+            others: vec!["http://others".to_owned()],
+        }),
+        aligned: true,
+        fingerprint: Some(Fingerprint(0)),
+        held_before: RaftIndex(19),
+        deletion: Some(Deletion {
+            lease: LeaseId(20),
+            is_attached: true,
+            index: RaftIndex(21),
+            term: Term(22),
+            fingerprint: Fingerprint(23),
+            revision: Revision(24),
+            next_journal: 25,
+        }),
+        resync: true,
+        merged: Some(Merged::between(Revision(26), Revision(28), 28)),
+    }
+}
+
+#[test]
+fn what_is_written_is_read_back() {
+    let mut written = checkpoint();
+    assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
+    for basis in [Basis::Ledger, Basis::Content, Basis::Revisions] {
+        written.phase = Phase::Installing {
+            index: RaftIndex(13),
+            term: Term(14),
+            basis,
+        };
+        assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
+    }
+    let record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
+    assert_eq!(record.scope, None, "every key");
+    written.scope = Prefixes {
+        include: vec!["a/".into(), "b/".into()],
+        exclude: vec!["a/tmp".into()],
+        rewrite: vec![Rewrite {
+            from: "b/".into(),
+            to: vec![0xff].into(),
+        }],
+    };
+    assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
+}
+
+#[test]
+fn what_another_version_wrote_is_refused() {
+    let mut record = checkpointpb::Checkpoint::decode(&*checkpoint().encode()).unwrap();
+    record.phase = 9;
+    record.crc = 0;
+    record.crc = checksum(&record);
+    assert_eq!(
+        Checkpoint::decode(&record.encode_to_vec()),
+        Err(Error::Phase(9))
+    );
+    record.format = 1;
+    record.version = "9.1.0".to_owned();
+    let error = Checkpoint::decode(&record.encode_to_vec()).unwrap_err();
+    let version = "9.1.0".to_owned();
+    assert_eq!(error, Error::Format { format: 1, version });
+    assert!(
+        error.to_string().contains("by etcd-syncer 9.1.0"),
+        "{error}"
+    );
+    let mut longer = checkpoint().encode();
+    longer.extend([0xf8, 0x07, 0x01]);
+    assert_eq!(Checkpoint::decode(&longer), Err(Error::Unknown));
+    assert_eq!(Checkpoint::decode(b"\xff"), Err(Error::Bytes));
+    assert!(matches!(Checkpoint::decode(b""), Err(Error::Format { .. })));
+}
+
+#[test]
+fn no_bit_may_change() {
+    let whole = checkpoint().encode();
+    for bit in 0..whole.len() * 8 {
+        let mut changed = whole.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        assert!(Checkpoint::decode(&changed).is_err(), "bit {bit}");
+    }
+}
+
+#[test]
+fn an_aligned_standby_of_format_4_may_have_merged_any_revision() {
+    for aligned in [true, false] {
+        let written = Checkpoint {
+            aligned,
+            merged: None,
+            ..checkpoint()
+        };
+        let mut record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
+        (record.format, record.crc) = (4, 0);
+        record.crc = checksum(&record);
+        let read = Checkpoint::decode(&record.encode_to_vec()).unwrap();
+        let all = Merged {
+            first: Revision(1),
+            last: written.revision,
+        };
+        assert_eq!(read.merged, aligned.then_some(all));
+    }
+}

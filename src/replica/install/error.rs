@@ -1,0 +1,109 @@
+//! Why a snapshot was not installed.
+
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::exit::{Exit, Halt};
+use crate::pipeline::resolve::ShownKey;
+use crate::replica::standby::Failure;
+use crate::replica::{commit, writer};
+use crate::snapshot;
+
+/// Why a snapshot was not installed. What was written of it is in the ledger, so the next
+/// installation goes on from there.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The database cannot be opened.
+    #[error("open the snapshot: {0}")]
+    Open(#[from] snapshot::FileError),
+    /// The database is not what etcd writes.
+    #[error("read the snapshot: {0}")]
+    Read(#[from] snapshot::Error),
+    /// A value cannot be read.
+    #[error("read a value of the snapshot: {0}")]
+    Value(#[from] snapshot::bbolt::Error),
+    /// It is of another moment than was said.
+    #[error(
+        "the snapshot should be at index {said}, but its database is at {found}: it belongs to another \
+         cluster, or was damaged"
+    )]
+    Index {
+        /// What the leader said.
+        said: RaftIndex,
+        /// What the database says.
+        found: RaftIndex,
+    },
+    /// The primary went back.
+    #[error(
+        "the snapshot is at revision {found}, and the standby holds {held} of this primary already: \
+         the primary was restored from a backup, or lost entries; `etcd-syncer resync` makes the \
+         standby its copy again"
+    )]
+    Older {
+        /// The snapshot's revision.
+        found: Revision,
+        /// The checkpoint's.
+        held: Revision,
+    },
+    /// The primary wrote otherwise what it had written before.
+    #[error(
+        "the snapshot has {key} as written at revision {revision}, and the standby, which holds the \
+         primary up to revision {held}, does not: the primary was restored from a backup, or old files \
+         were put back; the standby stays as it is, as it may hold the only copy of what was lost; \
+         `etcd-syncer resync` makes it the copy of the new history"
+    )]
+    Rewritten {
+        key: ShownKey,
+        revision: Revision,
+        /// The checkpoint's.
+        held: Revision,
+    },
+    #[error(transparent)]
+    Write(commit::Error),
+    /// A single key does not fit into a request.
+    #[error("a key of the snapshot does not fit into a request of the standby: {0}")]
+    TooLarge(Failure),
+    /// A thread ended in a panic.
+    #[error("reading the snapshot ended in a panic; see the log")]
+    Panicked,
+}
+
+impl Error {
+    /// True if the snapshot is of another history than the standby.
+    #[must_use]
+    pub fn is_new_history(&self) -> bool {
+        matches!(self, Self::Older { .. } | Self::Rewritten { .. })
+    }
+
+    /// The halt that it means.
+    #[must_use]
+    pub fn halt(&self) -> Halt {
+        let exit = match self {
+            Self::Write(error) => error.exit(),
+            Self::Open(_)
+            | Self::Read(_)
+            | Self::Value(_)
+            | Self::Index { .. }
+            | Self::Older { .. }
+            | Self::Rewritten { .. }
+            | Self::TooLarge(_)
+            | Self::Panicked => Exit::Halted,
+        };
+        Halt::new(exit, self)
+    }
+}
+
+impl From<commit::Error> for Error {
+    fn from(error: commit::Error) -> Self {
+        match error {
+            commit::Error::TooLarge(failure) => Self::TooLarge(failure),
+            error @ (commit::Error::Standby(_)
+            | commit::Error::Ledger(_)
+            | commit::Error::Unfinished(_)) => Self::Write(error),
+        }
+    }
+}
+
+impl From<writer::Error> for Error {
+    fn from(error: writer::Error) -> Self {
+        Self::Write(error.into())
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads a snapshot on a thread of its own, and sends the pieces that are to be written. IO.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::diff::{Diff, Tally};
+use super::error::Error;
+use super::past::contradiction;
+use super::piece::{Piece, Target};
+use super::revisions;
+use crate::etcd::ids::Revision;
+use crate::pipeline::resolve::{PrimaryState, Settings, ShownKey};
+use crate::pipeline::scope::Scope;
+use crate::replica::{Events, chain};
+use crate::snapshot::bbolt::PageSource;
+use crate::snapshot::{self, Contents, DbFile};
+
+/// Pieces that are ready before they are written.
+const PIECES_AHEAD: usize = chain::LINKS_MAX;
+/// Operations in a piece. Its keys need no history, so it may be large; beyond this the standby
+/// takes no more of them per second.
+const OPS_MAX: usize = 1_000;
+
+/// What a snapshot is compared with.
+pub(super) struct Known {
+    pub(super) before: PrimaryState,
+    /// The revision of which the standby holds everything, if it holds one.
+    pub(super) held: Option<Revision>,
+    /// That revision came from this primary's log: its history must still say the same of it.
+    pub(super) is_followed: bool,
+    /// The snapshot's history is replayed as long as this is set.
+    pub(super) replays: Arc<AtomicBool>,
+    pub(super) scope: Arc<Scope>,
+}
+
+/// What the reading thread sends.
+pub(super) enum Message {
+    Contents { keys: usize, revision: Revision },
+    Piece(Box<Piece>, Tally),
+    End(Box<(Piece, PrimaryState, Tally)>),
+}
+
+/// Starts to read.
+pub(super) fn start(
+    target: &Target,
+    known: Known,
+    settings: Settings,
+    bytes_max: usize,
+) -> (JoinHandle<Result<(), Error>>, mpsc::Receiver<Message>) {
+    let (messages_in, messages) = mpsc::channel(PIECES_AHEAD);
+    let target = target.clone();
+    let reading = tokio::task::spawn_blocking(move || {
+        read(&target, known, settings, bytes_max, &messages_in)
+    });
+    (reading, messages)
+}
+
+/// A database that can be read for as long as somebody waits for what comes of it.
+struct Awaited<'a> {
+    file: DbFile,
+    messages: &'a mpsc::Sender<Message>,
+}
+
+impl PageSource for Awaited<'_> {
+    fn size(&self) -> u64 {
+        self.file.size()
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.messages.is_closed() {
+            return Err(io::Error::other("nobody waits for it any more"));
+        }
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+/// Runs on a thread of its own, as it reads files and compares many keys.
+fn read(
+    target: &Target,
+    mut known: Known,
+    settings: Settings,
+    bytes_max: usize,
+    messages: &mpsc::Sender<Message>,
+) -> Result<(), Error> {
+    let file = DbFile::open(&target.path)?;
+    let source = Awaited { file, messages };
+    let mut contents = snapshot::read(&source)?;
+    check(&source, &contents, target, &known)?;
+    // Up to 3.4 not every entry is noted in the database.
+    contents.raft.index = target.index;
+    let keys = contents.keys.len();
+    let revision = contents.revision;
+    // The receiver goes away when the standby cannot be written, which it reports itself.
+    if messages
+        .blocking_send(Message::Contents { keys, revision })
+        .is_err()
+    {
+        return Ok(());
+    }
+    let (mut last, mut revisions) = (Piece::default(), 0);
+    let replays = || known.replays.load(Ordering::Relaxed);
+    if let Some(held) = known.held.filter(|_| replays())
+        && revisions::reach_back(&contents, held)
+    {
+        let before = (&mut known.before, held);
+        last = revisions::replay(&source, &contents, before, &known.scope, |piece| {
+            revisions += 1;
+            let tally = Tally {
+                revisions,
+                ..Tally::default()
+            };
+            let sent = messages.blocking_send(Message::Piece(Box::new(piece), tally));
+            sent.is_ok() && replays()
+        })?;
+    }
+    // Keys may have come and gone in the revisions that are left out.
+    if last.revision.or(known.held) != Some(revision) {
+        last.events = Events::Mixed;
+    }
+    let told = |tally| Tally { revisions, ..tally };
+    let both = (&contents, &known.before);
+    let mut diff = Diff::new(&source, both, &known.scope, OPS_MAX, bytes_max);
+    while let Some(piece) = diff.next_piece()? {
+        let tally = told(diff.tally());
+        if messages
+            .blocking_send(Message::Piece(Box::new(piece), tally))
+            .is_err()
+        {
+            return Ok(());
+        }
+    }
+    let tally = told(diff.tally());
+    let (end, state) = diff.finish(settings);
+    let piece = last.with_rest(end.rest);
+    let _gone = messages.blocking_send(Message::End(Box::new((piece, state, tally))));
+    Ok(())
+}
+
+fn check(
+    source: &impl PageSource,
+    contents: &Contents,
+    target: &Target,
+    known: &Known,
+) -> Result<(), Error> {
+    let found = contents.raft.index;
+    // 3.5 and later note every entry; before, only those that changed keys or users.
+    let is_noted = contents.raft.term.is_some();
+    if found > target.index || (is_noted && found != target.index) {
+        let said = target.index;
+        return Err(Error::Index { said, found });
+    }
+    let Some(held) = known.held else {
+        return Ok(());
+    };
+    if contents.revision < held {
+        let found = contents.revision;
+        return Err(Error::Older { found, held });
+    }
+    if !known.is_followed {
+        return Ok(());
+    }
+    let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
+    match contradiction(&contents.keys, &digests, &known.before, held) {
+        None => Ok(()),
+        Some((key, revision)) => Err(Error::Rewritten {
+            key: ShownKey(key),
+            revision,
+            held,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn nothing_more_is_read_once_nobody_waits() {
+        let mut written = tempfile::NamedTempFile::new().unwrap();
+        written.write_all(&[7; 64]).unwrap();
+        let (messages, receiver) = mpsc::channel(1);
+        let file = DbFile::open(written.path()).unwrap();
+        let source = Awaited {
+            file,
+            messages: &messages,
+        };
+        let mut buffer = [0; 64];
+        source.read_exact_at(&mut buffer, 0).unwrap();
+        assert_eq!(buffer, [7; 64]);
+        drop(receiver);
+        assert!(source.read_exact_at(&mut buffer, 0).is_err());
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds the keys that have other revisions in an aligned standby than on the primary. IO.
+
+use bytes::Bytes;
+
+use super::standby::{Failure, Standby, read_all_revisions};
+use crate::etcd::ids::Revision;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+
+#[derive(Debug, Default)]
+pub(super) struct Moved {
+    /// The standby's names of keys without a lease that have another mod revision.
+    pub(super) keys: Vec<Bytes>,
+    /// How many keys with a lease have another create revision, by which locks go.
+    pub(super) strayed: u64,
+}
+
+impl Moved {
+    /// Compares the standby with `state`. A mod revision after `last` does not count: no client
+    /// has seen it.
+    pub(super) async fn find<S: Standby>(
+        standby: &mut S,
+        scope: &Scope,
+        state: &PrimaryState,
+        last: Revision,
+    ) -> Result<Self, Failure> {
+        let mut moved = Self::default();
+        let note = |name: Bytes, [created, modified]: [Revision; 2]| {
+            let Some(known) = scope.to_primary(&name).and_then(|key| state.key(&key)) else {
+                return;
+            };
+            if state.lease(known.lease).is_some() {
+                moved.strayed += u64::from(created != known.created);
+            } else if modified != known.modified && modified <= last {
+                moved.keys.push(name);
+            }
+        };
+        read_all_revisions(standby, scope.standby_ranges(), note).await?;
+        Ok(moved)
+    }
+}

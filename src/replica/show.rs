@@ -1,0 +1,61 @@
+//! Publishes the state of a replica, for the status page and the log.
+
+use super::{BatchView, Replica, Written};
+
+impl<S> Replica<S> {
+    pub(super) fn report_disagreements(&mut self) {
+        for (index, disagreement) in self.pipeline.take_disagreements() {
+            tracing::error!(
+                %index,
+                cause = ?disagreement.cause,
+                keys = ?disagreement.keys,
+                "members of the primary may have applied this entry differently; the standby gets \
+                 what most of them did"
+            );
+            self.shown
+                .follow
+                .send_modify(|view| view.disagreements.push(index));
+        }
+    }
+
+    /// Shows where the stream stands.
+    pub(super) fn show(&self) {
+        let (resolved, _) = self.pipeline.resolved();
+        let state = self.pipeline.state();
+        let mut parts = self.options.scope.parts();
+        let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
+        self.shown.follow.send_modify(|view| {
+            view.resolved = resolved;
+            view.durable = self.checkpoint.index;
+            view.primary_revision = self.checkpoint.revision;
+            view.standby_revision = self.at;
+            view.is_aligned = self.checkpoint.aligned;
+            view.merged = self.checkpoint.merged.filter(|_| self.checkpoint.aligned);
+            view.strayed = self.strayed;
+            view.compact_revision = self.checkpoint.compact_revision;
+            view.queued = self.pipeline.queued();
+            view.keys = state.keys().len();
+            view.has_scope_keys = has_scope_keys;
+            view.leases = state.leases().len();
+            view.ledger_bytes = self.ledger.bytes();
+            view.is_frozen = self.checkpoint.frozen.is_some();
+        });
+    }
+
+    pub(super) fn show_written(&self, batches: &[BatchView], written: Written) {
+        if let Some(metrics) = &self.shown.metrics {
+            batches.iter().for_each(|batch| metrics.observe(batch));
+        }
+        self.show();
+        let tallies = self.pipeline.tallies().iter();
+        self.shown.follow.send_modify(|view| {
+            view.attempts += u64::from(written.attempts);
+            for batch in batches {
+                view.batches += 1;
+                view.largest_batch.raise(batch);
+                view.last_batch = *batch;
+            }
+            view.tallies = tallies.map(|(kind, tally)| (*kind, *tally)).collect();
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! How a command and the running process tell each other something through the standby. IO.
+//!
+//! A signal is a lease without keys under a fixed id. It costs no revision, and ends by itself when
+//! its sender dies. Correctness never rests on one.
+
+use super::lock::lease_of;
+use super::standby::{Failure, Leases};
+use crate::etcd::ids::LeaseId;
+
+/// How long a signal lasts, in seconds.
+const TTL: i64 = 5;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Signal {
+    /// From `promote` or `switch`: write the backlog now, even if that merges revisions.
+    Hurry,
+    /// The answer of a process that has a snapshot to install: more is to come, though the
+    /// checkpoint may stand still.
+    Installing,
+}
+
+impl Signal {
+    fn lease(self, stream: &str) -> LeaseId {
+        // No stream has such a name.
+        lease_of(&match self {
+            Self::Hurry => format!("{stream}\0hurry"),
+            Self::Installing => format!("{stream}\0installing"),
+        })
+    }
+
+    /// Raises it for the next few seconds.
+    ///
+    /// # Errors
+    /// As the standby has it.
+    pub async fn raise(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
+        let lease = self.lease(stream);
+        match standby.grant(&[(lease, TTL)]).await.pop() {
+            Some(Err(Failure::Already(_))) => standby.renew(&[lease]).await.map(drop),
+            granted => granted.unwrap_or(Ok(())),
+        }
+    }
+
+    /// # Errors
+    /// As the standby has it.
+    pub async fn is_raised(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
+        standby.is_granted(self.lease(stream)).await
+    }
+
+    /// # Errors
+    /// As the standby has it.
+    pub async fn lower(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
+        standby.revoke(&[self.lease(stream)]).await
+    }
+}

@@ -1,0 +1,139 @@
+//! A transaction of ours as a request to etcd. Pure.
+//!
+//! # Source
+//! etcd `server/etcdserver/v3_server.go`, `processInternalRaftRequestOnce`: the whole entry counts
+//! against `--max-request-bytes`, with the name of our user.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::{Guard, Link, Transaction};
+use crate::etcd::pb::etcdpb::compare::TargetUnion;
+use crate::etcd::pb::etcdpb::request_op::Request;
+use crate::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::{Nested, Write};
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::{Put, Value};
+
+/// For the header with the user, and numbers that grow.
+const MARGIN_BYTES: usize = 1 << 10;
+
+/// The request. Each link of a chain is the `else` of the one before it. `scope`: the ranges that
+/// [`Guard::NothingThere`] wants empty.
+pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
+    let key = &transaction.checkpoint_key;
+    let links: Vec<_> = transaction.records().zip(&transaction.links).collect();
+    let failure = links
+        .into_iter()
+        .rfold(Vec::new(), |failure, (before, link)| {
+            vec![of(Request::RequestTxn(TxnRequest {
+                compare: vec![equal(key, TargetUnion::Value(before.clone()))],
+                success: operations(key, &link.checkpoint, &link.writes),
+                failure,
+            }))]
+        });
+    let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
+    let replaced = transaction.replaces.iter().map(KeyRange::single);
+    success.extend(replaced.map(|range| operation(&Nested::Op(Write::Delete(range)))));
+    TxnRequest {
+        compare: guard(transaction, scope),
+        success,
+        failure,
+    }
+}
+
+/// A `--max-request-bytes` that lets the transaction through, in whole KiB.
+pub(in crate::replica) fn enough_bytes(transaction: &Transaction) -> usize {
+    (txn(transaction, &[]).encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
+}
+
+/// About the bytes that a link adds to a chain. Its record is written, and compared by the next.
+pub(in crate::replica) fn link_bytes(link: &Link) -> usize {
+    let writes = link
+        .writes
+        .iter()
+        .map(|write| operation(write).encoded_len());
+    2 * link.checkpoint.len() + writes.sum::<usize>()
+}
+
+fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
+    let key = &transaction.checkpoint_key;
+    let absent = |key: &Bytes| equal(key, TargetUnion::Version(0));
+    let no_record = || {
+        let stream = reserved::stream_of(key).unwrap_or_default();
+        [key, &reserved::promotion_key(stream)].map(absent)
+    };
+    match transaction.guard {
+        Guard::WrittenAt(revision) => {
+            let key = transaction.replaces.as_ref().unwrap_or(key);
+            vec![equal(key, TargetUnion::ModRevision(revision))]
+        }
+        Guard::NoRecord => no_record().into(),
+        Guard::NothingThere => {
+            // A range compare holds if each key in the range has version 0, so if there is no key.
+            let empty = scope.iter().map(|range| Compare {
+                range_end: range.request_end(),
+                ..absent(range.start())
+            });
+            no_record().into_iter().chain(empty).collect()
+        }
+    }
+}
+
+fn equal(key: &Bytes, to: TargetUnion) -> Compare {
+    Compare {
+        // etcd's `CompareTarget`.
+        target: match to {
+            TargetUnion::Version(_) => 0,
+            TargetUnion::CreateRevision(_) => 1,
+            TargetUnion::ModRevision(_) => 2,
+            TargetUnion::Value(_) => 3,
+            TargetUnion::Lease(_) => 4,
+        },
+        key: key.clone(),
+        target_union: Some(to),
+        ..Compare::default()
+    }
+}
+
+fn operations(key: &Bytes, record: &Bytes, writes: &[Nested<Write>]) -> Vec<RequestOp> {
+    let record = of(Request::RequestPut(PutRequest {
+        key: key.clone(),
+        value: record.clone(),
+        ..PutRequest::default()
+    }));
+    std::iter::once(record)
+        .chain(writes.iter().map(operation))
+        .collect()
+}
+
+fn of(request: Request) -> RequestOp {
+    RequestOp {
+        request: Some(request),
+    }
+}
+
+fn operation(nested: &Nested<Write>) -> RequestOp {
+    of(match nested {
+        Nested::Txn(inner) => Request::RequestTxn(TxnRequest {
+            success: inner.iter().map(operation).collect(),
+            ..TxnRequest::default()
+        }),
+        Nested::Op(Write::Put(Put { key, value, lease })) => Request::RequestPut(PutRequest {
+            key: key.clone(),
+            value: match value {
+                Value::Given(value) => value.clone(),
+                Value::Kept => Bytes::new(),
+            },
+            lease: lease.0,
+            ignore_value: *value == Value::Kept,
+            ..PutRequest::default()
+        }),
+        Nested::Op(Write::Delete(range)) => Request::RequestDeleteRange(DeleteRangeRequest {
+            key: range.start().clone(),
+            range_end: range.request_end(),
+            ..DeleteRangeRequest::default()
+        }),
+    })
+}

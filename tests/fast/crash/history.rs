@@ -1,0 +1,259 @@
+//! The history of an aligned standby is the primary's wherever the checkpoint does not say
+//! otherwise, and a promotion leaves no other history to be read.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_syncer::etcd::ids::RaftIndex;
+use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer::ledger::Sizes;
+use etcd_syncer::ledger::checkpoint::Checkpoint;
+use etcd_syncer::pipeline::reserved;
+use etcd_syncer::replica::{Revisions, Signal};
+use etcd_syncer::switchover::{Advice, opening};
+
+use super::primary::Primary;
+use super::process::{Process, STREAM, Setup};
+use super::promotion::promote_after;
+use super::until_through;
+use super::way::{Counted, EVENTS, Event, Way};
+use crate::fast::fake_standby::FakeStandby;
+use crate::fast::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
+
+/// Revisions that no client sees. They make up for the standby's first checkpoints.
+const UNSEEN: u64 = 3;
+
+fn setup() -> Setup {
+    Setup {
+        sizes: Sizes::default(),
+        at_a_time: 10_000,
+        revisions: Revisions::Same,
+    }
+}
+
+/// A primary with a database of its last entry, and the index of that.
+fn primary(work: impl IntoIterator<Item = InternalRaftRequest>) -> (Primary, u64) {
+    let unseen = (0..UNSEEN).map(|_| put(reserved::PREFIX, "", 0));
+    let log = log(unseen.chain(work));
+    let last = log.len() as u64;
+    (Primary::new(log, &[last]), last)
+}
+
+fn puts(count: usize, keys: usize) -> impl Iterator<Item = InternalRaftRequest> {
+    (0..count).map(move |number| put(&format!("{:04}", number % keys), &number.to_string(), 0))
+}
+
+fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequest> {
+    // More than a batch holds beside another entry.
+    let names: Vec<_> = (0..51).map(|number| number.to_string()).collect();
+    let request = |number: usize| {
+        let (key, value) = (random.char('a'..='e').to_string(), number.to_string());
+        match random.u8(..16) {
+            0 => grant(1),
+            1 => revoke(1),
+            2 => put(&key, &value, 1),
+            3 => delete(&key, ""),
+            4 => delete("b", "e"),
+            5 => put_all(["a", "c", "e"], &value, 0),
+            6 => add_role(&value),
+            7 => if_greater(&key, "2", ("a", &value), ("b", &value)),
+            8 => put_all(names.iter().map(String::as_str), "", 0),
+            _ => put(&key, &value, 0),
+        }
+    };
+    (0..count).map(request).collect()
+}
+
+fn stored(way: &Way) -> Checkpoint {
+    let key = reserved::checkpoint_key(STREAM);
+    Checkpoint::decode(&way.keys.state().keys[&key].value).unwrap()
+}
+
+/// Each revision from `first` on has the primary's keys and values, and the primary's events.
+fn assert_exact_from(way: &Way, primary: &Primary, first: i64, run: &str) {
+    let standby = way.keys.state();
+    let moments = standby.moments.as_ref().unwrap();
+    let ours = reserved::range();
+    for after in &primary.after {
+        let revision = after.state.position().revision.0;
+        let moment = moments.iter().rfind(|moment| moment.revision <= revision);
+        let Some(moment) = moment.filter(|_| revision >= first) else {
+            continue;
+        };
+        let found = moment.keys.iter().filter(|(key, _)| !ours.contains(key));
+        let found = found.map(|(key, kept)| (key, &kept.value, kept.modified == revision));
+        let wanted = after.content.iter().filter(|(key, _)| !ours.contains(key));
+        let wanted = wanted.map(|(key, value)| {
+            (
+                key,
+                value,
+                after.state.key(key).unwrap().modified.0 == revision,
+            )
+        });
+        assert_eq!(
+            Vec::from_iter(found),
+            Vec::from_iter(wanted),
+            "{run}, revision {revision}"
+        );
+    }
+}
+
+/// Brings the standby to the primary's end, by the log or by its database.
+async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_snapshot: bool) {
+    let up_to = if by_snapshot { UNSEEN } else { *last };
+    if process.checkpoint().index.0 < up_to {
+        process
+            .stream(primary.entries(process.checkpoint().index, up_to))
+            .await;
+    }
+    if process.checkpoint().index.0 < *last {
+        process.install(primary.database(*last)).await;
+    }
+}
+
+async fn switch(way: &Way, primary: &Primary) -> Advice {
+    let frozen = opening::Primary {
+        seen: primary.last().state.position().revision.0,
+        can_go_on: true,
+    };
+    promote_after(way, frozen).await.unwrap().clients
+}
+
+/// Seeds draw the work, the standby's limits, and the calls at which processes end or answers are
+/// lost.
+#[tokio::test(start_paused = true)]
+async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
+    let mut advices = Vec::new();
+    for seed in 0..300 {
+        let run = format!("seed {seed}");
+        let mut random = fastrand::Rng::with_seed(seed);
+        let primary = primary(random_work(&mut random, 40));
+        let by_snapshot = random.bool();
+        let standby = FakeStandby::new().remembering();
+        let standby = standby.request_bytes([2_500, 1 << 20][random.usize(..2)]);
+        let faults =
+            (0..random.usize(..4)).map(|_| (random.usize(..40), EVENTS[random.usize(..4)]));
+        let faults: Vec<_> = faults.collect();
+        let way = Way::new(standby, Counted::Writes, faults.clone());
+        until_through(&way, &run, async |way: &Way, _| {
+            let mut process = Process::begin(way.clone(), setup()).await;
+            catch_up(&mut process, &primary, by_snapshot).await;
+        })
+        .await;
+        if faults
+            .iter()
+            .all(|(_, fault)| matches!(fault, Event::Lost(_)))
+            && !by_snapshot
+        {
+            assert_eq!(stored(&way).merged, None, "{run}");
+        }
+        let calm = Way::new(way.keys.clone(), Counted::Writes, []);
+        let advice = switch(&calm, &primary.0).await;
+        let compacted = way.keys.state().compacted;
+        assert_eq!(advice == Advice::Same, compacted == 0, "{run}");
+        assert_exact_from(&way, &primary.0, compacted, &run);
+        advices.push(advice);
+    }
+    assert!(advices.contains(&Advice::Same) && advices.contains(&Advice::Merged));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_of_another_client_within_a_chain_is_noted() {
+    let primary = primary(puts(40, 5));
+    for call in 3..12 {
+        let standby = FakeStandby::new().remembering();
+        let way = Way::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
+        let mut process = Process::begin(way.clone(), setup()).await;
+        let writing = async {
+            while way.events_left() > 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
+        };
+        tokio::join!(catch_up(&mut process, &primary, false), writing);
+        let first = stored(&way).merged.unwrap().hidden_by().0;
+        assert!(first < 30, "{call}: {first}");
+        assert_exact_from(&way, &primary.0, first, &format!("call {call}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
+    // 200 chains of a second each.
+    let primary = primary(puts(1_600, 20));
+    for by_snapshot in [false, true] {
+        for (limit, is_hurried, advice) in [
+            (300, false, Advice::Same),
+            (30, false, Advice::Merged),
+            (300, true, Advice::Merged),
+        ] {
+            let run = format!("{by_snapshot} {limit} {is_hurried}");
+            let mut way = Way::new(FakeStandby::new(), Counted::Writes, []);
+            way.delay = Duration::from_secs(1);
+            if is_hurried {
+                Signal::Hurry.raise(&mut way, STREAM).await.unwrap();
+            }
+            let limit = Duration::from_secs(limit);
+            let mut process = Process::begin_merging(way.clone(), setup(), limit).await;
+            catch_up(&mut process, &primary, by_snapshot).await;
+            let has_answered = way.names().contains(&"revoke");
+            assert_eq!(has_answered, by_snapshot && is_hurried, "{run}");
+            assert_eq!(switch(&way, &primary.0).await, advice, "{run}");
+        }
+    }
+}
+
+/// Either a watch gets each in a revision of its own, or it is told "compacted".
+#[tokio::test(start_paused = true)]
+async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
+    for (keys, is_told) in [(600, false), (1_200, true)] {
+        let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+        let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
+        process.stream_last(log(puts(keys, keys))).await;
+        let seen = process.checkpoint().revision.0;
+        let frozen = opening::Primary {
+            seen,
+            can_go_on: true,
+        };
+        assert_eq!(
+            promote_after(&way, frozen).await.unwrap().clients,
+            Advice::Merged
+        );
+        let standby = way.keys.state();
+        assert_eq!(standby.compacted > seen + 1, is_told);
+        let theirs = standby
+            .keys
+            .iter()
+            .filter(|(key, _)| !reserved::range().contains(key));
+        let watched = theirs
+            .map(|(_, kept)| kept.modified)
+            .filter(|at| *at >= standby.compacted);
+        let watched: Vec<_> = watched.collect();
+        assert_eq!(watched.len() > 590, !is_told);
+        assert_eq!(BTreeSet::from_iter(&watched).len(), watched.len());
+    }
+}
+
+/// The snapshot knows nothing of that lease any more.
+#[tokio::test(start_paused = true)]
+async fn a_lock_of_a_half_replayed_history_ends_with_its_lease() {
+    let work = [grant(1), put("lock", "", 1)]
+        .into_iter()
+        .chain(puts(30, 3));
+    let primary = primary(work.chain([revoke(1)]));
+    let way = Way::new(
+        FakeStandby::new(),
+        Counted::Writes,
+        [(15, Event::Crash(true))],
+    );
+    let mut process = Process::begin(way.clone(), setup()).await;
+    let dead = way.dead();
+    let ended = dead
+        .run_until_cancelled(Box::pin(catch_up(&mut process, &primary, true)))
+        .await;
+    let checkpoint = stored(&way);
+    assert!(ended.is_none() && checkpoint.is_whole());
+    assert_eq!(checkpoint.index, RaftIndex(UNSEEN));
+    switch(&way.of_another(), &primary.0).await;
+    assert_eq!(way.keys.state().keys[&b"lock"[..]].lease.0, 1);
+}

@@ -1,0 +1,156 @@
+//! After a backlog an aligned standby has the primary's history, or tells its clients that it has
+//! not.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, GetOptions, WatchOptions};
+use futures_util::future::try_join_all;
+use serde_json::Value;
+
+use crate::harness::{
+    Cluster, Syncer, Version, at_one_revision, attach_seeded, cases, command, read_keys, report,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+const CLIENTS: usize = 16;
+
+/// Puts and deletes of 100 keys by many clients; the revision after them.
+async fn burst(client: &Client, count: usize) -> Result<i64> {
+    let write = async |first: usize| {
+        let mut kv = client.kv_client();
+        for number in (first..count).step_by(CLIENTS) {
+            let key = format!("k/{:02}", number * 31 % 100);
+            match number % 7 {
+                0 => drop(kv.delete(key, None).await?),
+                _ => drop(kv.put(key, number.to_string(), None).await?),
+            }
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..CLIENTS).map(write)).await?;
+    Ok(read_keys(client).await?.0)
+}
+
+/// All fields of the events in these revisions; None if the watch is told "compacted".
+async fn events(client: &Client, first: i64, last: i64) -> Result<Option<Vec<String>>> {
+    let options = WatchOptions::new().with_prefix().with_start_revision(first);
+    let mut watch = client.watch_client().watch("k/", Some(options)).await?;
+    let mut all = Vec::new();
+    loop {
+        let answer = tokio::time::timeout(SOON, watch.message()).await??;
+        let answer = answer.context("the watch has ended")?;
+        if answer.compact_revision() > 0 {
+            return Ok(None);
+        }
+        for event in answer.events() {
+            all.push(format!("{event:?}"));
+            if event.kv().context("no key")?.mod_revision() >= last {
+                return Ok(Some(all));
+            }
+        }
+    }
+}
+
+/// Primary, seeded standby, and a syncer that is down. With `cuts_log` a snapshot will be needed.
+async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syncer)> {
+    let mut primary = Cluster::builder(version).no_fsync();
+    if cuts_log {
+        primary = primary.snapshot_count(100).catch_up_entries(100);
+    }
+    let standby = Cluster::builder(version).no_fsync().start();
+    let (primary, mut standby) = tokio::try_join!(primary.start(), standby)?;
+    primary.client().await?.put("k/first", "", None).await?;
+    let mut syncer = attach_seeded(&primary, &mut standby).await?;
+    syncer.kill()?;
+    Ok((primary, standby, syncer))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_leaves_the_same_events() -> Result<()> {
+    for (version, cuts_log) in cases(&[
+        (Version::V3_6, false),
+        (Version::V3_4, false),
+        (Version::V3_5, false),
+        (Version::V3_7, true),
+    ]) {
+        let (primary, standby, mut syncer) = Box::pin(away(*version, *cuts_log)).await?;
+        let (one, other) = (primary.client().await?, standby.client().await?);
+        let last = burst(&one, 2_000).await?;
+        syncer.respawn()?;
+        at_one_revision(&one, &other, SOON).await?;
+        let urls = primary.client_endpoints().join(",");
+        let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
+        ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
+        let wanted = events(&one, 2, last).await?;
+        ensure!(wanted.is_some() && events(&other, 2, last).await? == wanted);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_are_told_about_merged_revisions() -> Result<()> {
+    let (primary, standby, mut syncer) = Box::pin(away(Version::V3_5, false)).await?;
+    let (one, mut other) = (primary.client().await?, standby.client().await?);
+    let merged = burst(&one, 2_000).await?;
+    syncer.add_arg("--exact-replay-max=0s");
+    syncer.respawn()?;
+    at_one_revision(&one, &other, SOON).await?;
+    let names_them = |status: &Value| status["revision"]["merged"][1] == merged;
+    syncer
+        .wait_status("merged revisions", SOON, names_them)
+        .await?;
+    let metric = syncer.metric("etcd_syncer_standby_merged_revision").await?;
+    ensure!(metric == merged as f64, "{metric}");
+    let log = syncer.log()?;
+    ensure!(log.matches("revisions are merged").count() == 1, "{log}");
+    for number in 0..5 {
+        one.kv_client()
+            .put("k/late", number.to_string(), None)
+            .await?;
+    }
+
+    let urls = primary.client_endpoints().join(",");
+    let dry = command(
+        "switch",
+        &standby,
+        &["--dry-run", "--primary-endpoints", &urls],
+    )
+    .await?;
+    let said = String::from_utf8_lossy(&dry.stderr);
+    ensure!(said.contains("revisions were merged"), "{said}");
+    let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
+    ensure!(done["clients"] == "merged", "{done}");
+    ensure!(events(&other, merged, merged).await?.is_none());
+    let old = other
+        .get("k/first", Some(GetOptions::new().with_revision(merged)))
+        .await;
+    ensure!(old.is_err_and(|error| error.to_string().contains("compacted")));
+    let wanted = events(&one, merged + 1, merged + 5).await?;
+    ensure!(wanted.is_some() && events(&other, merged + 1, merged + 5).await? == wanted);
+    Ok(())
+}
+
+/// The primary is lost, and its snapshot is on the syncer's disk only.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()> {
+    let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
+    let client = primary.client().await?;
+    let last = burst(&client, 6_000).await?;
+    let (_, keys) = read_keys(&client).await?;
+    syncer.add_arg("--exact-replay-max=1h");
+    syncer.respawn()?;
+    let replays = |status: &Value| {
+        let stage = status["snapshot"]["stage"].as_str();
+        stage.is_some_and(|stage| stage.contains("can be promoted"))
+    };
+    syncer.wait_status("a replay", SOON, replays).await?;
+    primary.kill(0)?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    ensure!(done["revision"] == last, "{done}");
+    let (_, mut copies) = read_keys(&standby.client().await?).await?;
+    copies.retain(|key, _| key.starts_with(b"k/"));
+    let values = copies.iter().map(|(key, copy)| (key, &copy.value));
+    ensure!(values.eq(keys.iter().map(|(key, stored)| (key, &stored.value))));
+    Ok(())
+}
