@@ -47,6 +47,8 @@ pub enum Error {
     NoTime { text: String },
     #[error("the response lists member {id} twice")]
     Twice { id: MemberId },
+    #[error("this member has just started, and has not caught up with its cluster yet")]
+    Starting,
 }
 
 /// Longest answer that is read, in bytes; a member takes a few hundred.
@@ -72,7 +74,24 @@ pub async fn fetch_members(
             return Err(Error::Twice { id: one.id });
         }
     }
+    if is_from_flags(&members, url) {
+        return Err(Error::Starting);
+    }
     Ok(Listing { cluster, members })
+}
+
+/// A new member lists its `--initial-cluster` until the log tells it better, and there every
+/// learner looks like a voter. Its own record has a name and no client URLs until then.
+fn is_from_flags(members: &[Member], url: &str) -> bool {
+    let url = url.trim_end_matches('/');
+    let own = members
+        .iter()
+        .find(|member| member.peer_urls.iter().any(|own| own == url));
+    let is_new = |member: &Member| !member.name.is_empty() && member.client_urls.is_empty();
+    // It may have been asked under another name than it lists.
+    let are_all_new =
+        || members.iter().any(is_new) && members.iter().all(|member| member.client_urls.is_empty());
+    members.iter().all(|member| !member.is_learner) && own.map_or_else(are_all_new, is_new)
 }
 
 /// Asks the member at `url` for its release and the cluster's.
@@ -165,6 +184,25 @@ struct ClockJson {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_joins_does_not_make_us_a_voter() {
+        let listing = |our_name: &str, published: &str| -> Vec<Member> {
+            let text = format!(
+                r#"[{{"id":1,"peerURLs":["http://old"],"name":"old"{published}}},
+                    {{"id":2,"peerURLs":["http://us"],"name":"{our_name}"}},
+                    {{"id":3,"peerURLs":["http://new"],"name":"new"}}]"#
+            );
+            serde_json::from_str(&text).unwrap()
+        };
+        for our_name in ["", "syncer"] {
+            assert!(is_from_flags(&listing(our_name, ""), "http://new/"));
+            assert!(is_from_flags(&listing(our_name, ""), "http://alias"));
+            let replaying = listing(our_name, r#","clientURLs":["http://clients"]"#);
+            assert!(is_from_flags(&replaying, "http://new"));
+            assert!(!is_from_flags(&replaying, "http://old"));
+        }
+    }
 
     #[test]
     fn times_of_all_zones_are_read() {
