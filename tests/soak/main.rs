@@ -16,6 +16,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 
+mod backlogs;
 mod certificates;
 mod changed;
 mod clients;
