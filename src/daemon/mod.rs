@@ -11,6 +11,7 @@
 //! Tasks are started only here, in the base of a stream and in the transport.
 
 mod advice;
+mod busy;
 mod data_dir;
 mod door;
 mod history;

@@ -55,7 +55,10 @@ impl App {
         let (learner, mut source) = self.learner(session, replica.checkpoint(), inbox)?;
         let stop = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop.clone()));
-        let halt = Box::pin(self.replicate(session, &mut replica, &mut source)).await?;
+        let halt = tokio::select! {
+            halt = Box::pin(self.replicate(session, &mut replica, &mut source)) => halt?,
+            never = Box::pin(self.answer_promotions()) => match never {},
+        };
         if halt.is_some() {
             self.transport.set_muted(true);
         }

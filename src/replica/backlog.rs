@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::pace::Pace;
-use super::standby::{Failure, Leases, Standby};
+use super::standby::{Leases, Standby};
 use super::{Replica, Signal};
 use crate::ledger::checkpoint::Checkpoint;
 
@@ -20,7 +20,7 @@ pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
 /// So few entries are never merged.
 const FEW: usize = 500;
 /// Between two estimates, and two looks for a command's signal.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long a signal may hold up the stream.
 const SIGNAL_PATIENCE: Duration = Duration::from_secs(1);
 /// Merges with fewer exact revisions between them are one in the log.
@@ -30,10 +30,6 @@ const EXACT_AGAIN: i64 = 100;
 pub(super) struct Backlog {
     pace: Pace,
     estimated: Option<Instant>,
-    /// When a command's signal was last looked for, and whether it was there.
-    hurried: Option<(Instant, bool)>,
-    /// When it was last answered.
-    answered: Option<Instant>,
     /// Until few entries wait again.
     merges: bool,
     /// The log has the beginning of a merge, and not its end.
@@ -47,10 +43,11 @@ impl Backlog {
             self.pace.note(entries, took);
         }
     }
-}
 
-fn is_recent(time: Instant) -> bool {
-    time.elapsed() < LOOK_EVERY
+    /// The next backlog is judged afresh.
+    pub(super) fn end(&mut self) {
+        (self.merges, self.pace) = (false, Pace::default());
+    }
 }
 
 impl<S: Standby + Leases> Replica<S> {
@@ -58,9 +55,10 @@ impl<S: Standby + Leases> Replica<S> {
     pub(super) async fn must_merge(&mut self, waiting: usize) -> bool {
         let limit = self.options.exact_replay_max;
         if waiting <= FEW || limit.is_zero() {
-            self.backlog.merges = false;
+            self.backlog.end();
             return waiting > FEW;
         }
+        let is_recent = |time: Instant| time.elapsed() < LOOK_EVERY;
         if self.backlog.merges || self.backlog.estimated.is_some_and(is_recent) {
             return self.backlog.merges;
         }
@@ -80,30 +78,13 @@ impl<S: Standby + Leases> Replica<S> {
         true
     }
 
+    /// One look for a command's signal. If the standby is in trouble, the next write reports that.
     async fn is_hurried(&mut self) -> bool {
-        if let Some((_, known)) = self.backlog.hurried.filter(|(at, _)| is_recent(*at)) {
-            return known;
-        }
         let looking = Signal::Hurry.is_raised(self.writer.standby(), &self.options.stream);
-        let is_raised = briefly(looking).await.unwrap_or(false);
-        self.backlog.hurried = Some((Instant::now(), is_raised));
-        is_raised
-    }
-
-    /// Tells a promotion, if there is one, to wait for the snapshot that is being installed.
-    pub(super) async fn keep_promotion_waiting(&mut self) {
-        if !self.backlog.answered.is_some_and(is_recent) && self.is_hurried().await {
-            briefly(Signal::Installing.raise(self.writer.standby(), &self.options.stream)).await;
-            self.backlog.answered = Some(Instant::now());
-        }
-    }
-
-    /// The snapshot is installed.
-    pub(super) async fn let_promotion_go_on(&mut self) {
-        self.backlog.merges = false;
-        if self.backlog.answered.take().is_some() {
-            briefly(Signal::Installing.lower(self.writer.standby(), &self.options.stream)).await;
-        }
+        matches!(
+            timeout(SIGNAL_PATIENCE, Box::pin(looking)).await,
+            Ok(Ok(true))
+        )
     }
 }
 
@@ -124,13 +105,4 @@ impl<S> Replica<S> {
             tracing::info!(after = %merged.last, "revisions are exact again");
         }
     }
-}
-
-/// One attempt at a signal. If the standby is in trouble, the next write reports that.
-async fn briefly<T>(call: impl Future<Output = Result<T, Failure>>) -> Option<T> {
-    let answer = timeout(SIGNAL_PATIENCE, Box::pin(call)).await;
-    let answer = answer.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string())));
-    answer
-        .inspect_err(|failure| tracing::debug!(%failure, "a signal failed"))
-        .ok()
 }

@@ -184,8 +184,8 @@ impl<S: Standby> Replica<S> {
         checkpoint.batch += 1;
         checkpoint.time = now();
         let writes = part.writes(&self.options.scope);
-        let events = part.events().of(&writes);
-        if !events.fit(at + 1) {
+        checkpoint.meant_for = checkpoint.aligned.then_some(at + 1);
+        if !part.events().of(&writes).fit(at + 1) {
             checkpoint.note_merged(before.revision, at + 1);
         }
         let ops = writes.len();
@@ -209,28 +209,17 @@ impl<S: Standby> Replica<S> {
             checkpoint: checkpoint.encode().into(),
             writes,
         };
-        Ok((
-            link,
-            record,
-            Advance {
-                checkpoint,
-                delta,
-                events,
-            },
-        ))
+        Ok((link, record, Advance { checkpoint, delta }))
     }
 
     /// A transaction was applied in the standby's revision `at`.
     pub(super) fn advance(&mut self, step: Advance, at: i64) {
         self.note_strayed(&step.delta, at);
         let before = std::mem::replace(&mut self.checkpoint, step.checkpoint);
-        // Another writer may have taken the revision that it was prepared for. The next checkpoint
-        // says so.
+        // A link of a chain was prepared before it was known where the one before it landed.
         let merged = self.checkpoint.merged;
         self.checkpoint.merged = before.merged.map(|known| known.with(merged)).or(merged);
-        if !step.events.fit(at) {
-            self.checkpoint.note_merged(before.revision, at);
-        }
+        self.checkpoint.landed_at(at);
         self.report_merged(&before);
         self.note_revision(at);
     }
@@ -240,7 +229,6 @@ impl<S: Standby> Replica<S> {
 pub(super) struct Advance {
     pub(super) checkpoint: Checkpoint,
     delta: Delta,
-    events: Events,
 }
 
 /// Seconds since 1970.

@@ -178,10 +178,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         self.take_judge(input)?;
         let alignment = self.next_alignment().await;
-        self.pipeline.align(alignment);
-        let polled = self.pipeline.poll();
-        self.report_disagreements();
-        self.show_unknown();
+        let polled = self.poll(alignment);
         let is_open = !input.entries.is_closed();
         match polled? {
             Polled::Batch(batch) => {
@@ -213,6 +210,17 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.wait(input, due, stop).await
             }
         }
+    }
+
+    /// Asks the pipeline for the next step, and shows what it has found.
+    fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::Error> {
+        self.pipeline.align(alignment);
+        let polled = self.pipeline.poll();
+        self.report_disagreements();
+        self.show_unknown();
+        let is_busy = matches!(polled, Ok(Polled::Batch(_) | Polled::Read(_)));
+        self.shown.is_busy.send_replace(is_busy);
+        polled
     }
 
     async fn end_former(&mut self, stop: &CancellationToken) -> Result<(), End> {

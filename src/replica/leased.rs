@@ -9,8 +9,8 @@ use crate::etcd::ids::LeaseId;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::{Put, Value};
 
-/// Keys in one transaction, and bytes of their names.
-const KEYS_MAX: usize = 4_000;
+/// Keys in one transaction, and bytes of their names. So many need one level of nesting by default.
+const KEYS_MAX: usize = 3_900;
 const KEYS_BYTES_MAX: usize = 512 << 10;
 /// What a put takes in a request beside its key.
 const PUT_BYTES: usize = 40;

@@ -56,7 +56,9 @@ pub async fn known<S: Standby>(
             Fatal::new(Exit::CannotTell, message)
         })?;
         let checkpoint = Checkpoint::decode(&stored.value);
-        let checkpoint = checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let mut checkpoint =
+            checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        checkpoint.landed_at(stored.mod_revision);
         match ledger_of(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {
                 return Ok(Known {

@@ -14,9 +14,8 @@ const TTL: i64 = 5;
 pub enum Signal {
     /// From `promote` or `switch`: write the backlog now, even if that merges revisions.
     Hurry,
-    /// The answer of a process that has a snapshot to install: more is to come, though the
-    /// checkpoint may stand still.
-    Installing,
+    /// The answer of a process that has more to write, though the checkpoint may stand still.
+    Busy,
 }
 
 impl Signal {
@@ -24,7 +23,7 @@ impl Signal {
         // No stream has such a name.
         lease_of(&match self {
             Self::Hurry => format!("{stream}\0hurry"),
-            Self::Installing => format!("{stream}\0installing"),
+            Self::Busy => format!("{stream}\0busy"),
         })
     }
 

@@ -27,6 +27,8 @@ pub struct Shown {
     pub unknown: watch::Sender<BTreeMap<MemberId, Started>>,
     /// The latest installation of a snapshot.
     pub install: watch::Sender<Option<Progress>>,
+    /// True while it writes entries, false while it waits for some.
+    pub is_busy: watch::Sender<bool>,
     /// Why the standby does not take a write, if it does not.
     pub trouble: watch::Sender<Option<String>>,
     /// Users and roles, as soon as the primary has any.
@@ -42,6 +44,7 @@ impl Shown {
         self.covered.send_replace(RaftIndex(0));
         self.unknown.send_replace(BTreeMap::new());
         self.install.send_replace(None);
+        self.is_busy.send_replace(false);
         self.trouble.send_replace(None);
         self.auth.send_replace(None);
     }

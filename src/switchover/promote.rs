@@ -123,7 +123,11 @@ impl Options {
             promotion,
             primary,
         };
-        self.check(&known)?;
+        let will_be_whole = known.promotion.is_some()
+            || known.checkpoint.is_whole()
+            || self.can_complete(&known)
+            || still::is_being_completed(&mut standby, &self.stream).await?;
+        self.check(&known, will_be_whole)?;
         if known.promotion.is_none() {
             check_room(&mut standby).await?;
         }
@@ -147,7 +151,7 @@ impl Options {
     }
 
     /// Fails if the standby must not be promoted as it is.
-    fn check(&self, known: &Known) -> Result<(), Fatal> {
+    fn check(&self, known: &Known, will_be_whole: bool) -> Result<(), Fatal> {
         let ours = known.checkpoint.primary;
         if let Some(other) = known
             .primary
@@ -164,9 +168,7 @@ impl Options {
         if promotion.is_some_and(|(record, _)| record.is_open()) {
             return Ok(());
         }
-        let is_whole = known.checkpoint.is_whole() || self.can_complete(known);
-        let is_whole = is_whole || self.remains.accepts_loss;
-        if promotion.is_none() && !is_whole {
+        if !will_be_whole && !self.remains.accepts_loss {
             return Err(half_installed(&known.checkpoint, &self.stream));
         }
         if known.primary.takes_writes() && !self.force {

@@ -11,9 +11,13 @@ use crate::replica::standby::Etcd;
 
 /// A checkpoint that does not move for so long has all that a running process holds.
 const STILL: Duration = Duration::from_secs(1);
+/// And for so many looks: a standby that is slow for us is slow for its answer, too.
+const QUIET_LOOKS: u32 = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A stream that moves for so long has a living primary, unless that is known to be lost.
 const MOVES_MAX: Duration = Duration::from_secs(10);
+/// How long the checkpoint of a syncer that has more to write may stand still.
+const BUSY_MAX: Duration = Duration::from_secs(60);
 /// The backlog of a lost primary is written within this time.
 const HELD_MAX: Duration = Duration::from_secs(600);
 
@@ -26,20 +30,29 @@ pub(super) async fn wait(
 ) -> Result<RaftIndex, Fatal> {
     let started = Instant::now();
     let is_lost = !primary.members.is_empty() && !primary.takes_writes();
-    let (mut written, mut moved, mut installed) = (0, started, started);
+    let (mut written, mut moved, mut busy) = (0, started, started);
+    let mut quiet_looks = 0;
     loop {
-        let is_installing = hurry(standby, stream).await;
+        quiet_looks += 1;
+        if hurry(standby, stream).await {
+            (busy, quiet_looks) = (Instant::now(), 0);
+        }
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
-        if is_installing {
-            installed = Instant::now();
+        if revision != written {
+            (written, moved, quiet_looks) = (revision, Instant::now(), 0);
         }
-        if is_installing || revision != written {
-            (written, moved) = (revision, Instant::now());
-        }
-        if moved.elapsed() >= STILL || (force && started.elapsed() >= MOVES_MAX) {
+        let is_still = moved.max(busy).elapsed() >= STILL && quiet_looks >= QUIET_LOOKS;
+        if is_still || (force && started.elapsed() >= MOVES_MAX) {
             return Ok(checkpoint.index);
         }
-        if started.elapsed() >= HELD_MAX || (!is_lost && installed.elapsed() >= MOVES_MAX) {
+        if moved.elapsed() >= BUSY_MAX {
+            let message = format!(
+                "the syncer has more of the primary, and has written none of it for {BUSY_MAX:?}: see \
+                 `etcd-syncer status` and run this again, or use --force, and the rest is lost"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        if started.elapsed() >= HELD_MAX || (!is_lost && moved > busy + MOVES_MAX) {
             let message = "the stream is still moving: its primary takes writes, or the syncer still \
                            writes what it holds. Name the members of a lost primary with \
                            --primary-endpoints, and that is waited for; or use --force, and what \
@@ -50,12 +63,24 @@ pub(super) async fn wait(
     }
 }
 
-/// Asks the syncer to merge its backlog; true if it answers that it installs a snapshot. A failure
+/// True if a running syncer is finishing the snapshot that is half installed, or has just done so.
+pub(super) async fn is_being_completed(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+    let started = Instant::now();
+    while started.elapsed() < 2 * STILL {
+        if hurry(standby, stream).await || checkpoint(standby, stream).await?.0.is_whole() {
+            return Ok(true);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(false)
+}
+
+/// Asks the syncer to merge its backlog; true if it answers that it has more to write. A failure
 /// does not end a promotion: the caller asks again.
 pub(super) async fn hurry(standby: &mut Etcd, stream: &str) -> bool {
     let asking = async {
         Signal::Hurry.raise(standby, stream).await?;
-        Signal::Installing.is_raised(standby, stream).await
+        Signal::Busy.is_raised(standby, stream).await
     };
     Box::pin(asking).await.unwrap_or_else(|failure| {
         tracing::warn!(%failure, "cannot ask the syncer to hurry");

@@ -74,6 +74,9 @@ pub struct Checkpoint {
     pub resync: bool,
     /// Where the history of an aligned standby is not the primary's.
     pub merged: Option<Merged>,
+    /// The revision of an aligned standby that this record is meant to get, until
+    /// [`Checkpoint::landed_at`] has seen which one it got.
+    pub meant_for: Option<i64>,
 }
 
 /// What a stream is doing with its standby.
@@ -179,6 +182,7 @@ impl Checkpoint {
             deletion: None,
             resync: false,
             merged: None,
+            meant_for: None,
         }
     }
 
@@ -215,6 +219,14 @@ impl Checkpoint {
     pub fn note_merged(&mut self, from: Revision, at: i64) {
         if self.aligned {
             self.merged = Some(Merged::between(from, self.revision, at).with(self.merged));
+        }
+    }
+
+    /// The record got this revision of the standby. If it was meant for another one, a foreign
+    /// write has shifted the history.
+    pub fn landed_at(&mut self, at: i64) {
+        if let Some(meant) = self.meant_for.take().filter(|meant| *meant != at) {
+            self.note_merged(Revision(meant - 1), at);
         }
     }
 
@@ -296,6 +308,7 @@ impl Checkpoint {
             deletion: self.deletion.as_ref().map(Deletion::encode),
             resync: u32::from(self.resync),
             merged: self.merged.map(Merged::encode),
+            meant_for: self.meant_for.unwrap_or_default(),
         };
         let crc = checksum(&record);
         checkpointpb::Checkpoint { crc, ..record }.encode_to_vec()
@@ -361,6 +374,7 @@ impl Checkpoint {
             deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
             resync: record.resync != 0,
             merged,
+            meant_for: Some(record.meant_for).filter(|revision| *revision != 0),
         })
     }
 }

@@ -49,6 +49,7 @@ fn checkpoint() -> Checkpoint {
             next_journal: 25,
         }),
         resync: true,
+        meant_for: Some(29),
         merged: Some(Merged::between(Revision(26), Revision(28), 28)),
     }
 }

@@ -146,9 +146,11 @@ impl Batch {
         let changes = &unit.changes;
         let begins_again = |put: &Put| self.deletes.overlaps(&KeyRange::single(&put.key));
         let ends = |range: &KeyRange| self.puts.range::<[u8], _>(range.bounds()).next().is_some();
+        // A standby that is ahead is past that revision, and stays ahead unless it merges.
+        let can_get_it = end == Revision(i64::MAX);
         unit.revision > last.revision
             && (last.revision >= end
-                || self.needs_revision().is_some()
+                || can_get_it && self.needs_revision().is_some()
                 || changes.puts.iter().any(begins_again)
                 || changes.deletes.iter().any(ends))
     }

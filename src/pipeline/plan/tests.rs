@@ -157,6 +157,11 @@ fn an_aligned_standby_gets_what_clients_must_see_again_in_its_own_revision() {
     assert_eq!(ends(1, false, &["+a", "+b", "+c"]), [1, 2]);
     assert_eq!(ends(1, false, &["+a", "0b", "+c"]), [1, 2], "no net effect");
     assert_eq!(ends(2, false, &["+a", "+b", "+c"]), [2], "ahead by one");
+    assert_eq!(
+        ends(2, false, &["la", "lb", "lc"]),
+        [2],
+        "locks, ahead by one"
+    );
     let behind = |log| ends(i64::MAX, false, log);
     assert_eq!(behind(&["+a", "+b", "+a", "-c"]), nothing);
     assert_eq!(behind(&["+a", "+b", "-a", "+c"]), [2], "the end of a key");

@@ -74,9 +74,12 @@ impl<S: Standby> Found<S> {
             scope: &options.scope,
         };
         let contact = contact(&mut standby, &claim, stop, &mut show);
-        let Some(contact) = Box::pin(contact).await? else {
+        let Some(mut contact) = Box::pin(contact).await? else {
             return Ok(None);
         };
+        if let (Some(checkpoint), Guard::WrittenAt(at)) = (&mut contact.checkpoint, contact.guard) {
+            checkpoint.landed_at(at);
+        }
         show("loading the ledger from the standby");
         let held = contact.checkpoint.as_ref();
         let anew = held.filter(|held| held.resync && options.obeys_resync);

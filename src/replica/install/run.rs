@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use tokio::sync::mpsc;
-
 use super::content::content_of;
 use super::diff::Tally;
 use super::error::Error;
@@ -17,7 +15,6 @@ use crate::ledger::checkpoint::{Basis, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::resolve::{Rules, Settings};
 use crate::replica::Replica;
-use crate::replica::backlog::LOOK_EVERY;
 use crate::replica::chain::LINKS_MAX;
 use crate::replica::standby::{Auth, Leases, Standby};
 
@@ -65,7 +62,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let bytes_max = self.options.batch_bytes_max;
         let (reading, mut messages) = start(&target, known, settings, bytes_max);
         let mut is_whole = false;
-        while let Some(message) = self.next_message(&mut messages).await {
+        while let Some(message) = messages.recv().await {
             match message {
                 Message::Contents { keys, revision } => {
                     pending.revision = revision;
@@ -102,7 +99,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !is_whole {
             return Err(Error::Panicked);
         }
-        self.let_promotion_go_on().await;
+        self.backlog.end();
         self.show_installed();
         Ok(())
     }
@@ -136,17 +133,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 scope,
             },
         })
-    }
-
-    /// The reader's next message. The checkpoint stands still meanwhile, which a promotion would
-    /// take for the end of the stream.
-    async fn next_message(&mut self, messages: &mut mpsc::Receiver<Message>) -> Option<Message> {
-        loop {
-            self.keep_promotion_waiting().await;
-            if let Ok(message) = tokio::time::timeout(LOOK_EVERY, messages.recv()).await {
-                return message;
-            }
-        }
     }
 
     /// Writes a piece, or keeps it for the next one.

@@ -37,6 +37,8 @@ impl<S: Standby> Promoting<S> {
             let names = names.filter_map(|key| self.scope.to_standby(&key));
             keys.extend(names.map(|key| (key, id)));
         }
+        // etcd finds neighbours in its index faster.
+        keys.sort_unstable();
         keys
     }
 

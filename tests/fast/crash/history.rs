@@ -196,8 +196,6 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
             let limit = Duration::from_secs(limit);
             let mut process = Process::begin_merging(way.clone(), setup(), limit).await;
             catch_up(&mut process, &primary, by_snapshot).await;
-            let has_answered = way.names().contains(&"revoke");
-            assert_eq!(has_answered, by_snapshot && is_hurried, "{run}");
             assert_eq!(switch(&way, &primary.0).await, advice, "{run}");
         }
     }
@@ -256,4 +254,38 @@ async fn a_lock_of_a_half_replayed_history_ends_with_its_lease() {
     assert_eq!(checkpoint.index, RaftIndex(UNSEEN));
     switch(&way.of_another(), &primary.0).await;
     assert_eq!(way.keys.state().keys[&b"lock"[..]].lease.0, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_write_before_the_last_transaction_of_a_process_is_noted() {
+    let (primary, last) = primary(puts(2, 1));
+    let way = Way::new(FakeStandby::new().remembering(), Counted::Writes, []);
+    let mut process = Process::begin(way.clone(), setup()).await;
+    process
+        .stream(primary.entries(RaftIndex(0), last - 1))
+        .await;
+    way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
+    process
+        .stream(primary.entries(RaftIndex(last - 1), last))
+        .await;
+    assert_eq!(switch(&way, &primary).await, Advice::Merged);
+    assert!(way.keys.state().compacted > process.checkpoint().revision.0 + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_backlog_is_judged_by_its_own_pace() {
+    let (primary, last) = primary(puts(1_800, 20));
+    let mut way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    way.delay = Duration::from_secs(1);
+    let mut process = Process::begin(way.clone(), setup()).await;
+    let paid = tokio::time::sleep(Duration::from_secs(600));
+    process
+        .stream_until(primary.entries(RaftIndex(0), 1_200), paid)
+        .await;
+    let merged = stored(&way).merged;
+    // It is short before its pace is known.
+    process
+        .stream(primary.entries(RaftIndex(1_200), last))
+        .await;
+    assert!(merged.is_some() && stored(&way).merged == merged);
 }

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, GetOptions, WatchOptions};
+use etcd_client::{Client, GetOptions, Txn, TxnOp, WatchOptions};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, at_one_revision, attach_seeded, cases, command, read_keys, report,
+    Cluster, Syncer, Version, at_one_revision, attach, attach_seeded, cases, command, read_keys,
+    report,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -152,5 +153,62 @@ async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()>
     copies.retain(|key, _| key.starts_with(b"k/"));
     let values = copies.iter().map(|(key, copy)| (key, &copy.value));
     ensure!(values.eq(keys.iter().map(|(key, stored)| (key, &stored.value))));
+    Ok(())
+}
+
+/// Until the syncer is through, the standby is between two states.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_waits_for_a_difference_that_is_written() -> Result<()> {
+    let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
+    let mut client = primary.client().await?;
+    for round in 0..250 {
+        let puts = (0..8).map(|number| TxnOp::put(format!("k/{round}/{number}"), "", None));
+        client
+            .txn(Txn::new().and_then(Vec::from_iter(puts)))
+            .await?;
+    }
+    let (last, _) = read_keys(&client).await?;
+    client.compact(last, None).await?;
+    syncer.add_arg("--batch-bytes-max=1");
+    syncer.respawn()?;
+    let writes = |status: &Value| status["snapshot"]["puts"].as_u64() > Some(0);
+    syncer.wait_status("a difference", SOON, writes).await?;
+    primary.kill(0)?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    ensure!(done["revision"] == last, "{done}");
+    Ok(())
+}
+
+/// The checkpoint stands still while the standby hashes their passwords.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_waits_for_a_backlog_of_users() -> Result<()> {
+    let cluster = |cost| {
+        Cluster::builder(Version::V3_6)
+            .no_fsync()
+            .extra_args(["--bcrypt-cost", cost])
+            .start()
+    };
+    let (mut primary, standby) = tokio::try_join!(cluster("4"), cluster("12"))?;
+    let mut syncer = attach(&primary, &standby, &["--revisions=any"]).await?;
+    let mut client = primary.client().await?;
+    // From then on it is known by which release's rules users are added.
+    client.user_add("first", "password", None).await?;
+    let index = primary.status(0).await?.raft_index();
+    let is_written = |status: &Value| status["raft"]["durable"].as_u64() >= Some(index);
+    syncer
+        .wait_status("the first user", SOON, is_written)
+        .await?;
+    for number in 0..16 {
+        client
+            .user_add(format!("user-{number}"), "password", None)
+            .await?;
+    }
+    client.put("last", "", None).await?;
+    let index = primary.status(0).await?.raft_index();
+    let has_all = |status: &Value| status["raft"]["committed"].as_u64() >= Some(index);
+    syncer.wait_status("all entries", SOON, has_all).await?;
+    primary.kill(0)?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    ensure!(done["index"] == index, "{done}\n{}", syncer.log()?);
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, stand
 /// Leases, unless the environment says otherwise; `make soak` has 50,000.
 const LEASES: i64 = 2_000;
 /// Every tenth is as short; the others last up to an hour.
-const SHORTEST: i64 = 10;
+const SHORTEST: i64 = 5;
 const LONGEST: i64 = 3_600;
 const WRITERS: usize = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
