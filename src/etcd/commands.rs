@@ -3,6 +3,10 @@
 
 use std::path::PathBuf;
 
+use super::ids::MemberId;
+use super::member::Member;
+use super::version::Version;
+
 /// How a cluster is reached, as this process was told.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
@@ -38,6 +42,53 @@ impl Reached {
     #[must_use]
     pub fn as_primary(&self) -> String {
         self.options("primary-") + &self.login("primary-")
+    }
+
+    /// The command that adds the learner of a stream.
+    #[must_use]
+    pub fn add_learner(&self, stream: &str, urls: &str) -> String {
+        let (etcdctl, urls) = (self.etcdctl(), quoted(urls));
+        format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={urls}")
+    }
+
+    /// The commands, in backticks, that replace a learner by a new one.
+    #[must_use]
+    pub fn add_again(&self, id: MemberId, stream: &str, urls: &str) -> String {
+        let (etcdctl, add) = (self.etcdctl(), self.add_learner(stream, urls));
+        format!("`{etcdctl} member remove {id}`, then `{add}`")
+    }
+
+    /// The commands, in backticks, after which a learner has exactly these URLs.
+    #[must_use]
+    pub fn set_urls(
+        &self,
+        release: Option<Version>,
+        id: MemberId,
+        stream: &str,
+        urls: &str,
+    ) -> String {
+        if !release.is_some_and(updates_learners) {
+            return self.add_again(id, stream, urls);
+        }
+        let (etcdctl, urls) = (self.etcdctl(), quoted(urls));
+        format!("`{etcdctl} member update {id} --peer-urls={urls}`")
+    }
+
+    /// The steps after which a learner has these URLs beside its own.
+    #[must_use]
+    pub fn add_urls(
+        &self,
+        release: Option<Version>,
+        learner: &Member,
+        stream: &str,
+        urls: &str,
+    ) -> String {
+        let all = format!("{},{urls}", learner.peer_urls.join(","));
+        let commands = self.set_urls(release, learner.id, stream, &all);
+        if release.is_some_and(updates_learners) {
+            return commands;
+        }
+        format!("{commands}, and start the replica again that the removal ends")
     }
 
     fn login(&self, side: &str) -> String {
@@ -112,9 +163,18 @@ impl Commands {
     }
 }
 
+/// Other releases make a voter of a learner whose URLs are changed.
+fn updates_learners(release: Version) -> bool {
+    match release.line() {
+        (3, 5) => release.patch >= 31,
+        (3, 6) => release.patch >= 12,
+        line => line >= (3, 7),
+    }
+}
+
 /// For a shell.
 fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%".contains(c);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ids::MemberId;
+use super::url::canonical;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
@@ -22,6 +23,15 @@ pub struct Member {
     #[serde(rename = "isLearner", default)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_learner: bool,
+}
+
+impl Member {
+    /// Whether this is one of its peer URLs, in any spelling.
+    #[must_use]
+    pub fn has_peer_url(&self, url: &str) -> bool {
+        let url = canonical(url);
+        self.peer_urls.iter().any(|own| canonical(own) == url)
+    }
 }
 
 /// A list that may also be written as null.

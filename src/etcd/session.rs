@@ -29,7 +29,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::etcd::channel::{Patience, ToEndpoint};
 use crate::etcd::pb::etcdpb;
-use crate::etcd::secret::Credentials;
+use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
 
 /// A token that has not been renewed or used for so long is renewed: half of what etcd gives it by
@@ -40,6 +40,7 @@ const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 #[derive(Clone, Debug)]
 pub struct Session {
     credentials: Option<Credentials>,
+    second_password: Option<Secret>,
     tls: Option<Tls>,
     token: Token,
 }
@@ -68,6 +69,7 @@ impl Session {
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
             credentials,
+            second_password: None,
             tls: None,
             token: Token::default(),
         }
@@ -79,6 +81,15 @@ impl Session {
         Self { tls, ..self }
     }
 
+    /// With a second password, for a cluster that refuses the first one.
+    #[must_use]
+    pub fn or_password(self, second_password: Option<Secret>) -> Self {
+        Self {
+            second_password,
+            ..self
+        }
+    }
+
     /// Another user with the same password, over the same TLS.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
@@ -86,7 +97,9 @@ impl Session {
             name: name.to_owned(),
             ..ours
         });
-        Self::new(credentials).over(self.tls.clone())
+        Self::new(credentials)
+            .or_password(self.second_password.clone())
+            .over(self.tls.clone())
     }
 
     /// Who we are.
@@ -176,13 +189,19 @@ impl Session {
             }
             return Err(Status::unauthenticated("no user is configured"));
         };
-        let password = std::str::from_utf8(credentials.password.expose());
-        let request = etcdpb::AuthenticateRequest {
+        let request = |password: &Secret| etcdpb::AuthenticateRequest {
             name: credentials.name.clone(),
-            password: password.unwrap_or_default().to_owned(),
+            password: String::from_utf8_lossy(password.expose()).into_owned(),
             simple_token: String::new(),
         };
-        let answer = connection.call(AUTHENTICATE, request).await;
+        let mut answer = connection
+            .call(AUTHENTICATE, request(&credentials.password))
+            .await;
+        if let (Err(status), Some(second)) = (&answer, &self.second_password)
+            && status.message().contains("authentication failed")
+        {
+            answer = connection.call(AUTHENTICATE, request(second)).await;
+        }
         let answer: etcdpb::AuthenticateResponse = match answer {
             Ok(answer) => answer,
             Err(status) if is_auth_off(&status) => {
@@ -338,7 +357,6 @@ impl Service<Request<Body>> for WithToken {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcd::secret::Secret;
 
     fn session(token: &str) -> Session {
         let credentials = Credentials {
