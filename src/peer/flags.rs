@@ -10,12 +10,16 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::members::{Error, fetch};
+use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::tls::Tls;
 
 /// A member's command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Flags {
     cmdline: Vec<String>,
+    /// The same answer has raft's view of the other members.
+    #[serde(rename = "raft.status", default)]
+    raft: serde_json::Value,
 }
 
 impl Flags {
@@ -45,7 +49,23 @@ impl Flags {
         found
     }
 
-    /// The same of a flag that is a number.
+    /// The entries that the member keeps when it cuts its log. The default is etcd's
+    /// `DefaultSnapshotCatchUpEntries`.
+    #[must_use]
+    pub fn log_kept(&self) -> u64 {
+        self.number("snapshot-catchup-entries").unwrap_or(5_000)
+    }
+
+    /// The highest index that another member has acknowledged; only the leader knows it.
+    #[must_use]
+    pub fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
+        let index = self
+            .raft
+            .pointer(&format!("/progress/{:x}/match", member.0));
+        index?.as_u64().map(RaftIndex)
+    }
+
+    /// The value of a flag that is a number.
     #[must_use]
     pub fn number(&self, flag: &str) -> Option<u64> {
         self.value(flag).and_then(|value| value.parse().ok())

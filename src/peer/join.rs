@@ -180,7 +180,7 @@ fn find_in<'a>(listing: &'a Listing, advertised_url: &str) -> Result<Option<&'a 
     let mut ours = listing
         .members
         .iter()
-        .filter(|member| member.peer_urls.iter().any(|u| trimmed(u) == url));
+        .filter(|member| member.has_peer_url(url));
     let Some(us) = ours.next() else {
         return Ok(None);
     };

@@ -20,7 +20,7 @@ const IMPORTS: &[(&str, &str)] = &[
     ("config", "client etcd exit pipeline replica tls"),
     (
         "status",
-        "client etcd exit learner peer pipeline replica tls",
+        "client etcd exit learner ledger peer pipeline replica tls",
     ),
     (
         "replay",
