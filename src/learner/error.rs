@@ -10,8 +10,9 @@ pub enum Error {
     /// We once acknowledged more than we hold now.
     #[error(
         "leader {leader} believes that this learner holds index {believed}, but it holds {last}: the \
-         standby was emptied or restored from a backup after that was acknowledged; remove this \
-         member from the primary, and add it again with `etcdctl member add --learner`"
+         standby was emptied or restored from a backup after that was acknowledged, or the learner \
+         served another --stream before; remove this member from the primary, add it again with \
+         `etcdctl member add --learner`, and start this process again"
     )]
     LeaderBelievesMore {
         leader: MemberId,
@@ -27,7 +28,8 @@ pub enum Error {
     NewHistory(#[from] NewHistory),
     #[error(
         "leader {leader} sends a snapshot at index {index} of a primary that does not have this \
-         member: remove it from the primary, and add it again with `etcdctl member add --learner`"
+         member: remove it from the primary, add it again with `etcdctl member add --learner`, and \
+         start this process again"
     )]
     SnapshotWithoutUs { leader: MemberId, index: RaftIndex },
     #[error("leader {leader} sends a snapshot at index {index} with impossible members: {why}")]

@@ -35,6 +35,9 @@ async fn an_emptied_standby_is_filled_by_what_is_said() -> Result<()> {
     });
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().context("a reason")?;
+    for words in ["another --stream", "start this process again"] {
+        ensure!(reason.contains(words), "{reason}");
+    }
     let learner = halted["member_id"].as_str().context("a member id")?;
     primary
         .remove_member(u64::from_str_radix(learner, 16)?)
