@@ -1,7 +1,7 @@
 //! The naive etcd with users, roles and alarms in front, for every release.
 //!
-//! Written from the description of the releases and not from the resolver's rules: releases are
-//! told apart by number on the spot, permissions by trying keys.
+//! It shares no rule with the resolver: releases are told apart by number on the spot,
+//! permissions by trying keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
