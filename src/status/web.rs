@@ -15,6 +15,7 @@ const SCRIPT: &str = concat!(
     include_str!("web/text.js"),
     include_str!("web/verdict.js"),
     include_str!("web/chart.js"),
+    include_str!("web/commands.js"),
     include_str!("web/page.js"),
 );
 

@@ -1,4 +1,4 @@
-// Opens the page in a real browser, in five states, two themes and two widths: takes a picture of each, and ends with
+// Opens the page in a real browser, in six states, two themes and two widths: takes a picture of each, and ends with
 // code 1 if axe finds an error of accessibility, or the browser reports one.
 //
 //   node look.mjs FOLDER [URL]    pictures go to FOLDER; URL: a running process instead of the stored states
@@ -21,7 +21,7 @@ const read = (name) => readFile(new URL(name, web), "utf8");
 
 // As src/status/web.rs puts it together.
 async function assemble() {
-  const scripts = ["text.js", "verdict.js", "chart.js", "page.js"];
+  const scripts = ["text.js", "verdict.js", "chart.js", "commands.js", "page.js"];
   const script = `"use strict";\n${(await Promise.all(scripts.map(read))).join("")}`;
   const style = await read("page.css");
   const document = (await read("page.html")).replace("{{style}}", () => style).replace("{{script}}", () => script);
@@ -63,6 +63,18 @@ function later(status, seconds) {
   };
 }
 
+// A process that has not joined knows no figure, and shows a command to copy.
+async function checkJoining(page) {
+  const errors = [];
+  const figures = await page.$$eval("#facts, #way", (nodes) => nodes.map((node) => node.innerText).join());
+  if (/\d/.test(figures)) errors.push(`joins: figures that are not known: ${figures}`);
+  await page.browserContext().overridePermissions(new URL(page.url()).origin, ["clipboard-read"]);
+  await page.click("#why .copy");
+  const copied = await page.evaluate("navigator.clipboard.readText()");
+  if (copied !== states.joins.waiting_for.split("`")[1]) errors.push(`joins: the button copies "${copied}"`);
+  return errors;
+}
+
 // One page at a time, as a browser draws only the one in front.
 async function look(browser, url, name) {
   const page = await browser.newPage();
@@ -89,6 +101,7 @@ async function look(browser, url, name) {
       }
     }
   }
+  if (name === "joins") errors.push(...await checkJoining(page));
   await page.close();
   return errors;
 }

@@ -1,4 +1,4 @@
-// What a process says in five states: the first as a whole, the others by what differs.
+// What a process says in six states: the first as a whole, the others by what differs.
 
 const now = Date.now() / 1000;
 
@@ -220,24 +220,38 @@ const waits = {
   events: streams.events.slice(-1),
 };
 
-export const states = { streams, lags, installs, halts, waits };
+const add = "no member of the primary cdf818194e3a8c32 has the peer URL https://10.1.0.8:2390: waiting for "
+  + "`etcdctl --endpoints=https://10.0.0.1:2379 member add etcd-syncer-orders --learner --peer-urls=https://10.1.0.8:2390`";
+
+const joins = {
+  ...waits,
+  phase: "joining",
+  waiting_for: add,
+  not_ready: `joining: ${add}`,
+  not_in_sync: `joining: ${add}`,
+  loss: { ...waits.loss, unknown: "unknown until the stream goes on" },
+  batches: { ...streams.batches, written: 0 },
+};
+
+export const states = { streams, lags, installs, halts, waits, joins };
 
 // An hour of it, with a lag that ends as the state says.
 export function history(name) {
   const points = Array.from({ length: 360 }, (_, at) => at);
   const wave = (at) => Math.abs(Math.sin(at * 12.9898) * 43758.5453) % 1;
+  const isIdle = name === "waits" || name === "joins";
   const late = { lags: 355, installs: 352, halts: 176 }[name] ?? 360;
   return {
     until: Math.round(now),
     interval_seconds: 10,
     points_max: 360,
     lag_seconds: points.map((at) => {
-      if (name === "waits" || (at >= late && name !== "lags")) return null;
+      if (isIdle || (at >= late && name !== "lags")) return null;
       return at >= late ? (at - late + 1) * 10.5 : 0.002 + wave(at) ** 6 * 0.8;
     }),
-    in_sync: points.map((at) => (name === "waits" ? null : at < late)),
+    in_sync: points.map((at) => (isIdle ? null : at < late)),
     writes_per_second: points.map((at) => {
-      if (name === "waits" || (at >= late && name !== "lags")) return null;
+      if (isIdle || (at >= late && name !== "lags")) return null;
       return at >= late ? 0 : 120 + 40 * Math.sin(at / 40) + 25 * wave(at);
     }),
   };

@@ -40,6 +40,8 @@ function flows(status) {
   };
   const last = looks.at(-1);
   if (last && (look.entries < last.entries || look.bytes < last.bytes)) looks.length = 0;
+  // The first figures are a jump from nothing, and no rate.
+  if (!raft.applied) return null;
   looks.push(look);
   while (look.at - looks[0].at > RATES_OVER) looks.shift();
   const first = looks[0];
@@ -56,7 +58,7 @@ function showWay(status, rates) {
     const values = rows.flatMap(([what, value]) => [element("dt", {}, what), element("dd", {}, value)]);
     const station = element("li", { class: "station", "data-state": state },
       element("h3", {}, name),
-      element("span", { class: "at" }, digits.format(index)),
+      element("span", { class: "at" }, known(index)),
       element("dl", {}, ...values));
     if (flow === undefined) return [station];
     const arrow = element("li", { class: isStill ? "flow is-still" : "flow", "data-state": state }, flow ?? "");
@@ -85,7 +87,7 @@ function showEvents(events) {
     const isToday = Date.now() / 1000 - seconds < 86400;
     const word = { warn: "Warning: ", error: "Error: " }[level];
     const state = { warn: "busy", error: "bad" }[level];
-    const words = word ? [element("strong", {}, word), text] : [text];
+    const words = word ? [element("strong", {}, word), ...withCommands(text)] : withCommands(text);
     if (times > 1) words.push(` (${digits.format(times)} times)`);
     return element("li", {},
       element("time", { datetime: time, title: time }, isToday ? clock(seconds, true) : day(seconds)),
@@ -107,10 +109,10 @@ function details(status) {
     rows.push(["This learner was made a voter", "Remove it from the primary, and add it again as a learner", "bad"]);
   }
   if (check) {
-    const found = check.differed ? `${digits.format(check.differed)} were changed by others` : "all as they should be";
-    const left = check.left ? `, ${digits.format(check.left)} still are` : "";
+    const found = check.differed ? `${digits.format(check.differed)} changed by others` : "no difference";
+    const left = check.left ? `, and ${digits.format(check.left)} not mended` : check.differed ? ", and mended" : "";
     const text = `${ago(check.seconds_ago)}: ${count(check.keys, "key")}, ${found}${left}`;
-    rows.push(["Last check of the standby", text, check.left ? "bad" : check.differed ? "busy" : null]);
+    rows.push(["Check", text, check.left ? "bad" : check.differed ? "busy" : null]);
   }
   const { primary, standby } = status.scope_keys ?? {};
   const isOfNothing = standby === 0 && !primary;
@@ -133,7 +135,7 @@ function details(status) {
     if (missing.length) rows.push(["Users that cannot log in there", missing.join("; "), "busy"]);
   }
   const us = members.find((member) => member.is_us);
-  if (us?.peer_urls.length > 1) rows.push(["Replicas of this process", us.peer_urls.join(", ")]);
+  if (us?.peer_urls.length > 1) rows.push(["Replicas", us.peer_urls.join(", ")]);
   const number = (keys) => (keys === null || keys === undefined ? "unknown" : digits.format(keys));
   const sides = `${number(primary)} on the primary, ${number(standby)} on the standby`;
   rows.push(["Keys in scope", `${status.scope || "all"}: ${sides}`, isOfNothing ? "busy" : null]);
@@ -151,14 +153,14 @@ function show(status) {
   say(at("stream"), `Stream ${status.stream}`);
   say(at("process"), `etcd-syncer ${status.version}, up ${duration(status.uptime_seconds)}`);
   say(at("word"), word);
-  say(at("why"), why);
+  fill(at("why"), withCommands(why));
   showProgress(status);
   fill(at("facts"), facts(status, rates && rates.writes).map(([label, value, remark]) => element("div", {},
-    element("dt", {}, label), element("dd", {}, value, element("small", {}, remark)))));
+    element("dt", {}, label), element("dd", {}, value, element("small", {}, ...withCommands(remark))))));
   showWay(status, rates);
   showEvents(status.events ?? []);
   fill(at("care"), details(status).map(([label, text, needs]) => element("div", {},
-    element("dt", {}, label), element("dd", { "data-state": needs }, text))));
+    element("dt", {}, label), element("dd", { "data-state": needs }, ...withCommands(text)))));
 }
 
 function showHistory(history) {

@@ -2,6 +2,11 @@
 
 const digits = new Intl.NumberFormat("en");
 
+// An index or a revision, which is 0 until it is known.
+function known(n) {
+  return n > 0 ? digits.format(n) : "unknown";
+}
+
 function count(n, one, many = `${one}s`) {
   return `${digits.format(n)} ${n === 1 ? one : many}`;
 }

@@ -52,12 +52,12 @@ function facts(status, writes) {
   const shown = [
     lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", entries(lag.entries)],
   ];
-  if (loss) shown.push(["Lost if the primary died now", ...lost(loss, status.phase)]);
+  if (loss) shown.push(["At risk", ...lost(loss, status.phase)]);
   if (headroom) {
     const { entries: left, seconds } = headroom;
-    const value = seconds === null ? "Without end" : duration(seconds);
-    const remark = seconds === null ? "while nothing is written" : `${entries(left)} at this rate`;
-    shown.push(["The primary's log waits for us", left ? value : "No longer", left ? remark : "a snapshot is next"]);
+    const value = seconds === null ? entries(left) : duration(seconds);
+    const remark = `the primary's would wait so long for this process${seconds === null ? "" : `, or ${entries(left)}`}`;
+    shown.push(left ? ["Log", value, remark] : ["Log", "Too short", "a process that starts now may need a snapshot"]);
   }
   if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, "revisions of the primary"]);
   return shown;
@@ -72,10 +72,11 @@ function lost(loss, phase) {
     return [sentence(head).slice(0, -1), rest.join(": ")];
   }
   if (loss.entries === null) return ["Unknown", ""];
-  if (loss.entries === 0) return ["Nothing", ""];
+  const remark = "would be lost with the primary";
+  if (loss.entries === 0) return ["Nothing", remark];
   const size = loss.bytes === null ? [] : [`about ${bytes(loss.bytes)}`];
-  const since = loss.seconds === null ? [] : [`of the last ${duration(loss.seconds)}`];
-  return [entries(loss.entries), [...size, ...since].join(", ")];
+  const since = loss.seconds === null ? [] : [`written in the last ${duration(loss.seconds)}`];
+  return [entries(loss.entries), [remark, ...size, ...since].join(", ")];
 }
 
 // The four stations of the data; `flows` are per second.
@@ -87,6 +88,7 @@ function stations(status, flows) {
   const isSilent = heard === null || heard > 5;
   const committed = Math.max(raft.leader_commit, raft.primary_index ?? 0);
   const isJoined = status.phase === "streaming" || status.phase === "installing";
+  const isLoaded = raft.applied > 0;
   const leader = status.members?.find((member) => member.is_leader)?.name || raft.leader;
   return [
     {
@@ -106,8 +108,8 @@ function stations(status, flows) {
       state: state(status.is_voter, !isJoined),
       index: raft.received,
       rows: [
-        ["acknowledged", digits.format(raft.acknowledged)],
-        ["in memory", bytes(transport.held_bytes)],
+        ["acknowledged", known(raft.acknowledged)],
+        ["in memory", raft.received ? bytes(transport.held_bytes) : "nothing"],
       ],
     },
     {
@@ -117,9 +119,9 @@ function stations(status, flows) {
       state: state(status.halted, !isJoined),
       index: raft.applied,
       rows: [
-        ["queued", entries(held.queued_entries)],
-        ["keys", digits.format(held.keys)],
-        ["leases", digits.format(held.leases)],
+        ["queued", isLoaded ? entries(held.queued_entries) : "nothing"],
+        ["keys", isLoaded ? digits.format(held.keys) : "unknown"],
+        ["leases", isLoaded ? digits.format(held.leases) : "unknown"],
       ],
     },
     {
@@ -129,7 +131,7 @@ function stations(status, flows) {
       state: state(status.standby_trouble, status.phase !== "streaming"),
       index: raft.durable,
       rows: [
-        ["revision", digits.format(Math.max(revision.standby, 0))],
+        ["revision", known(revision.standby)],
         ["last write took", batches.written ? duration(batches.last.txn_seconds) : "none yet"],
       ],
     },

@@ -1,0 +1,25 @@
+// Commands in messages, each with a button that copies it.
+
+/**
+ * @param {string} text A message, with code between backticks.
+ * @returns {Node[]}
+ */
+function withCommands(text) {
+  return text.split("`").flatMap((part, place) => {
+    if (place % 2 === 0) return [new Text(part)];
+    const code = element("code", {}, part);
+    if (!part.startsWith("etcd")) return [code];
+    const button = element("button", { type: "button", class: "copy", "aria-label": `Copy ${part}` }, "Copy");
+    button.addEventListener("click", () => copy(button));
+    return [code, button];
+  });
+}
+
+/**
+ * The Clipboard API needs HTTPS or localhost, which most status addresses are not.
+ * @param {HTMLElement} button The one after the command.
+ */
+function copy(button) {
+  getSelection().selectAllChildren(button.previousSibling);
+  button.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl+C";
+}
