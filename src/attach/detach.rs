@@ -84,11 +84,7 @@ fn choose<'a>(
     id: Option<MemberId>,
     url: Option<&str>,
 ) -> Result<Option<(&'a Member, bool)>, String> {
-    let has_url = |member: &&Member| {
-        let wanted = url.map(|url| url.trim_end_matches('/'));
-        let mut urls = member.peer_urls.iter();
-        urls.any(|url| Some(url.trim_end_matches('/')) == wanted)
-    };
+    let has_url = |member: &&Member| url.is_some_and(|url| member.has_peer_url(url));
     let named = match id {
         Some(id) => {
             let named = members.iter().find(|member| member.id == id);

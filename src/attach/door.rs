@@ -13,6 +13,7 @@ use super::primary::{PATIENCE, Primary, Voter};
 use super::report::Report;
 use crate::config::Config;
 use crate::etcd::ids::MemberId;
+use crate::etcd::plural::counted;
 use crate::peer::knock::Knock;
 use crate::peer::{self, Transport};
 use crate::tls::{Port, Target};
@@ -246,7 +247,7 @@ async fn knock_all(
         }
     }
     if reached == primary.voters.len() {
-        let found = format!("all {reached} have connected to {}", knock.url);
+        let found = format!("{} connected to {}", counted(reached, "voter"), knock.url);
         report.ok("members reach us", found);
     }
 }

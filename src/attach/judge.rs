@@ -6,8 +6,6 @@ use etcd_client::AlarmType;
 
 use crate::etcd::version::Version;
 
-/// What a leader keeps of its log when it cuts it, unless told otherwise.
-pub(super) const KEPT_ENTRIES: u64 = 5_000;
 /// A process that is started again, or replaced, should be back within this time.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
 /// What is advised.
@@ -59,15 +57,12 @@ pub(super) fn needs_all_voters(release: Version) -> bool {
     }
 }
 
-/// Why members cannot read a peer URL, if so: they want a port, and nothing after it.
+/// Why members cannot read a peer URL, if so: they want nothing after the port.
 pub(super) fn malformed(url: &str) -> Option<&'static str> {
     let (_, place) = url.split_once("://")?;
-    let port = place.rsplit_once(':').map(|(_, port)| port);
-    match port {
-        Some(port) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => None,
-        Some(port) if port.contains('/') => Some("a peer URL has no path"),
-        Some(_) | None => Some("a peer URL needs a port, such as http://10.0.0.9:2390"),
-    }
+    place
+        .contains(['/', '?', '#'])
+        .then_some("a peer URL has no path")
 }
 
 /// What to do about the alarms of a standby. Those of a switch-over keep clients from writing to an
@@ -171,11 +166,11 @@ mod tests {
     }
 
     #[test]
-    fn members_read_peer_urls_with_a_port_only() {
+    fn members_read_peer_urls_without_a_path_only() {
         for good in ["http://a:1", "https://10.0.0.1:2390", "http://[::1]:2390"] {
             assert_eq!(malformed(good), None, "{good}");
         }
-        for bad in ["http://a", "http://[::1]", "http://a:1/x", "http://a:"] {
+        for bad in ["http://a:1/x", "http://a:1?x"] {
             assert!(malformed(bad).is_some(), "{bad}");
         }
     }

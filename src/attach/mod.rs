@@ -16,6 +16,7 @@ mod detach;
 mod door;
 mod host;
 mod judge;
+mod learner;
 mod primary;
 mod report;
 mod standby;
@@ -60,6 +61,7 @@ impl Attaching {
         let primary = Box::pin(Primary::meet(config, &mut report)).await;
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
+            learner::check(config, primary, &self.urls(), &mut report);
             open = Box::pin(Open::to(config, primary, &mut report)).await;
             // Members that know us have nothing to find out.
             if primary.us.is_none() {

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
-use super::judge::{self, KEPT_ENTRIES};
+use super::judge;
 use super::report::Report;
 use crate::client::{Cluster, Members, Role};
 use crate::config::{Client, Config};
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
+use crate::etcd::plural::counted;
 use crate::etcd::session::Session;
 use crate::etcd::version::Version;
 use crate::peer::flags::Flags;
@@ -46,7 +47,7 @@ pub(super) struct Voter {
     pub(super) release: Version,
     clock_is_off: Option<Duration>,
     /// As far as it tells them.
-    flags: Flags,
+    pub(super) flags: Flags,
 }
 
 impl Primary {
@@ -83,7 +84,6 @@ impl Primary {
         primary.check_members(&silent, report);
         primary.check_releases(report);
         primary.check_clocks(report);
-        primary.check_learners(config, report);
         Some(primary)
     }
 
@@ -95,10 +95,10 @@ impl Primary {
     fn check_members(&self, silent: &[String], report: &mut Report<'_>) {
         let (cluster, count) = (self.cluster, self.voters.len());
         if silent.is_empty() {
-            let voters = if count == 1 { "voter" } else { "voters" };
+            let voters = counted(count, "voter");
             return report.ok(
                 "members",
-                format!("{count} {voters} of {cluster}, all answer"),
+                format!("reached {voters} of {cluster}, none is missing"),
             );
         }
         let found = format!("of {cluster} not all answer: {}", silent.join("; "));
@@ -154,40 +154,8 @@ impl Primary {
         report.warning("clocks", found, Some(remedy.to_owned()));
     }
 
-    /// Whether there is a place for a learner.
-    fn check_learners(&self, config: &Config, report: &mut Report<'_>) {
-        if let Some(us) = self.us {
-            return report.ok("learner", format!("{us} has our URL: it was added before"));
-        }
-        let learners: Vec<&Member> = self.members.iter().filter(|m| m.is_learner).collect();
-        let places = usize::try_from(self.least("max-learners", 1)).unwrap_or(usize::MAX);
-        let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
-            return report.ok("learner", "there is a place for one");
-        };
-        let found = format!(
-            "learner {} with {} has the place: the primary admits {places}, unless all its members run \
-             with a higher --max-learners",
-            other.id,
-            other.peer_urls.join(",")
-        );
-        let remedy = if other.name.is_empty() {
-            let primary = config.primary_options();
-            format!(
-                "if it was left by a process that is gone, `etcd-syncer detach {primary} --member={}` \
-                 removes it",
-                other.id
-            )
-        } else {
-            format!(
-                "{} is an etcd member that is being added: wait until it votes",
-                other.name
-            )
-        };
-        report.error("learner", found, Some(remedy));
-    }
-
     /// The lowest value of a flag among the voters.
-    fn least(&self, flag: &str, default: u64) -> u64 {
+    pub(super) fn least(&self, flag: &str, default: u64) -> u64 {
         let values = self.voters.iter().map(|voter| voter.flags.number(flag));
         values
             .map(|value| value.unwrap_or(default))
@@ -316,7 +284,7 @@ impl Open {
             Ok(alarms) => {
                 let each = alarms
                     .iter()
-                    .map(|(member, alarm)| format!("{alarm:?} of {member}"));
+                    .map(|(member, alarm)| format!("{} of {member}", alarm.as_str_name()));
                 let found = each.collect::<Vec<_>>().join(", ");
                 let remedy = "repair the primary first, then `etcdctl alarm disarm`";
                 report.error("alarms", found, Some(remedy.to_owned()));
@@ -335,7 +303,8 @@ impl Open {
         let Some(release) = primary.release() else {
             return;
         };
-        let kept = primary.least("snapshot-catchup-entries", KEPT_ENTRIES);
+        let kept = primary.voters.iter().map(|voter| voter.flags.log_kept());
+        let kept = kept.min().unwrap_or_default();
         let window = judge::window(release, kept, written, within);
         let kept = HumanCount(kept);
         let Some(lasts) = window.lasts else {

@@ -68,6 +68,12 @@ pub(super) async fn check(
             ),
         ),
     }
+    let checkpoint = contact.checkpoint.as_ref();
+    // A stream that waits for a snapshot does not go on from its index.
+    if checkpoint.is_none_or(|checkpoint| checkpoint.is_whole() && !checkpoint.resync) {
+        let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
+        super::learner::check_acknowledged(config, primary, held, report);
+    }
     check_seed(config, &contact, report);
     match Box::pin(config.standby.connect(Role::STANDBY)).await {
         Ok(cluster) => {
@@ -126,7 +132,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Report
     }
     let silent = client.endpoints.len() - clusters.len();
     if silent > 0 {
-        let found = format!("{silent} of --standby-endpoints do not answer");
+        let found = format!("no answer from {silent} of --standby-endpoints");
         report.warning(
             "standby",
             found,
@@ -179,7 +185,7 @@ async fn check_limits(
     if !alarms.is_empty() {
         let each = alarms
             .iter()
-            .map(|(member, alarm)| format!("{alarm:?} of {member}"));
+            .map(|(member, alarm)| format!("{} of {member}", alarm.as_str_name()));
         let found = format!(
             "the standby has alarms: {}",
             each.collect::<Vec<_>>().join(", ")

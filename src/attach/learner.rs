@@ -1,0 +1,117 @@
+//! Checks the primary's learners: is there a place for ours, or is the existing one of use? Pure.
+
+use super::primary::Primary;
+use super::report::Report;
+use crate::config::Config;
+use crate::etcd::commands::Reached;
+use crate::etcd::ids::RaftIndex;
+use crate::etcd::member::Member;
+
+/// `urls`: those of all replicas. An existing learner is never changed here: on many releases that
+/// takes its removal, which ends the running process.
+pub(super) fn check(config: &Config, primary: &Primary, urls: &[String], report: &mut Report<'_>) {
+    let mut learners = primary.members.iter().filter(|member| member.is_learner);
+    let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
+    let Some(learner) = ours(primary).or(of_replica) else {
+        return check_place(config, primary, report);
+    };
+    let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
+    let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
+    if missing.is_empty() {
+        return report.ok("learner", format!("{id} has our URL: it was added before"));
+    }
+    let found = format!(
+        "{id} was added before, without {missing}: a replica there cannot take over, and attach \
+         does not add URLs to an existing learner"
+    );
+    let (reached, stream) = (reached(config, primary), &config.replica.stream);
+    let remedy = Some(reached.add_urls(primary.release(), learner, stream, &missing));
+    match primary.us {
+        Some(_) => report.warning("learner", found, remedy),
+        None => report.error("learner", found, remedy),
+    }
+}
+
+/// A leader never sends again what a learner has acknowledged. `held`: the checkpoint's index, read
+/// after the members were asked, so that a running process is ahead of their figure.
+pub(super) fn check_acknowledged(
+    config: &Config,
+    primary: &Primary,
+    held: RaftIndex,
+    report: &mut Report<'_>,
+) {
+    let Some(learner) = ours(primary) else {
+        return;
+    };
+    let (id, urls) = (learner.id, learner.peer_urls.join(","));
+    let again = reached(config, primary).add_again(id, &config.replica.stream, &urls);
+    let voters = primary.voters.iter();
+    match voters
+        .filter_map(|voter| voter.flags.acknowledged_by(id))
+        .max()
+    {
+        Some(acknowledged) if acknowledged > held => {
+            let found = format!(
+                "`run` would halt: {id} has acknowledged index {acknowledged}, and this stream holds \
+                 {held}. The standby was emptied or restored, or the learner served another --stream"
+            );
+            report.error("learner", found, Some(again));
+        }
+        None if held == RaftIndex(0) => {
+            let found = format!(
+                "the leader does not say whether {id} was used before. If it was, `run` will halt, \
+                 as this stream holds nothing"
+            );
+            report.warning("learner", found, Some(again));
+        }
+        Some(_) | None => {}
+    }
+}
+
+fn ours(primary: &Primary) -> Option<&Member> {
+    let mut members = primary.members.iter();
+    members.find(|member| Some(member.id) == primary.us)
+}
+
+/// How etcdctl reaches the primary.
+fn reached(config: &Config, primary: &Primary) -> Reached {
+    let urls = primary
+        .members
+        .iter()
+        .flat_map(|member| &member.client_urls);
+    match &config.primary {
+        Some(client) => client.reached.clone(),
+        None => Reached {
+            endpoints: urls.cloned().collect(),
+            ..Reached::default()
+        },
+    }
+}
+
+fn check_place(config: &Config, primary: &Primary, report: &mut Report<'_>) {
+    let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
+    let places = usize::try_from(primary.least("max-learners", 1)).unwrap_or(usize::MAX);
+    let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
+        return report.ok("learner", "there is a place for one");
+    };
+    let found = format!(
+        "learner {} with {} has the place: the primary admits {places}, unless all its members run \
+         with a higher --max-learners",
+        other.id,
+        other.peer_urls.join(",")
+    );
+    let remedy = if other.name.is_empty() {
+        let primary = config.primary_options();
+        format!(
+            "if it was left by a process that is gone, `etcd-syncer detach {primary} --member={}` \
+             removes it",
+            other.id
+        )
+    } else {
+        format!(
+            "{} is an etcd member that is being added: wait until it votes",
+            other.name
+        )
+    };
+    report.error("learner", found, Some(remedy));
+}
