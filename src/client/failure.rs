@@ -8,6 +8,8 @@
 //! not tell these cases apart (`ResourceExhausted` is no space, too many requests and a message
 //! that is too large).
 
+use std::error::Error as _;
+
 use tonic::Code;
 
 use crate::etcd::session;
@@ -60,7 +62,15 @@ impl Failure {
     #[must_use]
     pub fn of(error: &etcd_client::Error) -> Self {
         if let etcd_client::Error::GRpcStatus(status) = error {
-            return Self::of_status(status.code(), status.message());
+            // The message of a broken connection is only "transport error".
+            let causes = std::iter::successors(status.source(), |&cause| cause.source());
+            let (code, message) = (status.code(), status.message());
+            return match causes.last().map(ToString::to_string) {
+                Some(cause) if !message.contains(&cause) => {
+                    Self::of_status(code, &format!("{message}: {cause}"))
+                }
+                Some(_) | None => Self::of_status(code, message),
+            };
         }
         // Every other error is about the connection, and says nothing of what etcd did.
         Self::Unknown(error.to_string())
@@ -91,8 +101,8 @@ impl Failure {
             | Code::ResourceExhausted
             | Code::Aborted
             | Code::Internal
-            | Code::DataLoss => Self::Unknown(format!("{text} ({code:?})")),
-            Code::Unavailable => Self::Unknown(text),
+            | Code::DataLoss
+            | Code::Unavailable => Self::Unknown(text),
         }
     }
 
@@ -186,6 +196,15 @@ fn no_leader(text: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broken_connection_is_told_by_its_cause() {
+        let mut status = tonic::Status::unknown("transport error");
+        let cause = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
+        status.set_source(std::sync::Arc::new(cause));
+        let failure = Failure::of(&etcd_client::Error::GRpcStatus(status));
+        assert_eq!(failure.reason(), "transport error: connection reset");
+    }
 
     #[test]
     fn each_answer_has_its_meaning() {

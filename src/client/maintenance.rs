@@ -147,7 +147,7 @@ impl Cluster {
         loop {
             let part = tokio::time::timeout(PART_PATIENCE, parts.message()).await;
             let part = part.map_err(|_| failed(&format!("nothing within {PART_PATIENCE:?}")))?;
-            let Some(part) = part.map_err(|error| failed(&error))? else {
+            let Some(part) = part.map_err(|error| failed(&Failure::of(&error).reason()))? else {
                 break;
             };
             let written = file.write_all(part.blob()).await;
@@ -271,7 +271,7 @@ impl Cluster {
         let mut client = connection.client.maintenance_client();
         let asked = tokio::time::timeout(DIGEST_PATIENCE, client.hash_kv(revision)).await;
         let answer = asked.map_err(|_| failed(&format!("no answer within {DIGEST_PATIENCE:?}")))?;
-        answer.map_err(|error| failed(&error.to_string()))
+        answer.map_err(|error| failed(Failure::of(&error).reason()))
     }
 
     /// Its leases, with what `read` makes of their TTLs in seconds and their keys.

@@ -366,6 +366,12 @@ impl Cluster {
             "{what}: it does not let user {user:?} in; {options}user and {options}password-file must \
              name a user of the {name} that has role root, and its password"
         );
+        if let Some(credentials) = self.session.credentials() {
+            let password = String::from_utf8_lossy(credentials.password.expose());
+            if password.trim() != password {
+                text += ". The password begins or ends with a blank: remove it if it is not meant";
+            }
+        }
         if self.options.role == Role::STANDBY {
             text += ". If the standby was promoted, that user was removed: stop this process";
         }

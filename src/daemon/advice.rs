@@ -19,15 +19,8 @@ pub(super) struct NotListed<'a> {
     pub(super) release: Option<Version>,
     /// How the primary is reached.
     pub(super) primary: &'a Reached,
-}
-
-/// Others make a voter of a learner whose URL is changed.
-fn updates_learners(release: Version) -> bool {
-    match release.line() {
-        (3, 5) => release.patch >= 31,
-        (3, 6) => release.patch >= 12,
-        line => line >= (3, 7),
-    }
+    /// Whether another replica has the lock. The learner must keep its URL then.
+    pub(super) is_waiting: bool,
 }
 
 impl fmt::Display for NotListed<'_> {
@@ -38,8 +31,7 @@ impl fmt::Display for NotListed<'_> {
             stream,
             ..
         } = self;
-        let etcdctl = self.primary.etcdctl();
-        let add = format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={url}");
+        let add = self.primary.add_learner(stream, url);
         write!(
             f,
             "no member of the primary {cluster} has the peer URL {url}"
@@ -50,21 +42,14 @@ impl fmt::Display for NotListed<'_> {
         let (id, urls) = (learner.id, learner.peer_urls.join(","));
         write!(
             f,
-            ", and learner {id} with {urls} holds the place for learners; if it is this one, "
+            ", and learner {id} with {urls} holds the place for learners"
         )?;
-        if self.release.is_some_and(updates_learners) {
-            write!(
-                f,
-                "run `{etcdctl} member update {id} --peer-urls={url}`; if it is another replica of this \
-                 stream, `{etcdctl} member update {id} --peer-urls={urls},{url}`"
-            )
-        } else {
-            write!(
-                f,
-                "run `{etcdctl} member remove {id}`, then `{add}`; if it is another replica of this \
-                 stream, give it the URLs of both"
-            )
+        if !self.is_waiting {
+            let replace = self.primary.set_urls(self.release, id, stream, url);
+            write!(f, "; if it is this one, run {replace}")?;
         }
+        let add = self.primary.add_urls(self.release, learner, stream, url);
+        write!(f, "; if it is another replica of this stream, {add}")
     }
 }
 
@@ -84,11 +69,16 @@ mod tests {
     }
 
     fn said(members: &[Member], release: &str, wants_user: bool) -> String {
+        advice(members, release, wants_user, false)
+    }
+
+    fn advice(members: &[Member], release: &str, wants_user: bool, is_waiting: bool) -> String {
         let not_listed = NotListed {
             cluster: ClusterId(0xc),
             members,
             url: "http://us:2390",
             stream: "s",
+            is_waiting,
             release: Version::parse(release),
             primary: &Reached {
                 endpoints: vec!["http://a:2379".to_owned()],
@@ -121,7 +111,7 @@ mod tests {
         let beginning = "no member of the primary c has the peer URL http://us:2390, and learner abc \
                          with http://localhost:2390 holds the place for learners; if it is this one, \
                          run `etcdctl --endpoints=http://a:2379 member ";
-        let end = "; if it is another replica of this stream, give it the URLs of both";
+        let end = "; if it is another replica of this stream, `etcdctl ";
         let update = format!(
             "{beginning}update abc --peer-urls=http://us:2390`; if it is another replica of this stream, \
              `etcdctl --endpoints=http://a:2379 member update abc \
@@ -135,7 +125,22 @@ mod tests {
              etcd-syncer-s --learner --peer-urls=http://us:2390`{end}"
         );
         for release in ["3.4.45", "3.5.30", "3.6.11", "unknown"] {
-            assert_eq!(said(&members, release, false), remove);
+            let said = said(&members, release, false);
+            assert!(said.starts_with(&remove), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_waiting_replica_never_takes_the_url_of_the_writer() {
+        let members = [member(0xabc, "http://writer:2390", true)];
+        for (release, restarts) in [("3.4.45", true), ("3.7.0", false)] {
+            let said = advice(&members, release, false, true);
+            assert_eq!(said.matches("--peer-urls=").count(), 1, "{said}");
+            assert!(
+                said.contains("=http://writer:2390,http://us:2390`"),
+                "{said}"
+            );
+            assert_eq!(said.contains("start"), restarts, "{said}");
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::etcd::commands::Reached;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::session::Session;
+use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::peer::join::{self, Found, Lookup};
 use crate::peer::{Transport, members};
@@ -68,7 +69,7 @@ impl App {
                     let advice = async {
                         match self.unfit_certificate().await {
                             Some(why) => why,
-                            None => how_to_add(&self.config, cluster, &members).await,
+                            None => how_to_add(&self.config, cluster, &members, false).await,
                         }
                     };
                     match self.unless_stopped(Box::pin(advice)).await {
@@ -167,7 +168,12 @@ impl App {
 }
 
 /// Why the primary does not take this process for its learner, and what to do about it.
-async fn how_to_add(config: &Config, cluster: ClusterId, members: &[Member]) -> String {
+async fn how_to_add(
+    config: &Config,
+    cluster: ClusterId,
+    members: &[Member],
+    is_waiting: bool,
+) -> String {
     let peers = &config.peers;
     let has_learner = members.iter().any(|member| member.is_learner);
     let asked = peers.urls.iter().take(usize::from(has_learner));
@@ -182,6 +188,7 @@ async fn how_to_add(config: &Config, cluster: ClusterId, members: &[Member]) -> 
         url: &peers.advertise,
         stream: &config.replica.stream,
         release,
+        is_waiting,
         primary: &reached(config, members).await,
     };
     not_listed.to_string()
@@ -198,7 +205,7 @@ pub(super) async fn why_barred(config: &Config) -> Option<String> {
     );
     match lookup.await {
         Ok(Lookup::NotListed { cluster, members }) => {
-            Some(Box::pin(how_to_add(config, cluster, &members)).await)
+            Some(Box::pin(how_to_add(config, cluster, &members, true)).await)
         }
         Ok(Lookup::Found(_)) => None,
         Err(error) => join_exit(&error).map(|_| error.to_string()),
@@ -225,10 +232,7 @@ pub(super) fn in_both<'a>(
     ours: &'a [String],
     mut theirs: impl Iterator<Item = &'a String>,
 ) -> Option<&'a String> {
-    let place = |url: &'a str| {
-        let place = url.split_once("://").map_or(url, |(_, place)| place);
-        place.trim_end_matches('/')
-    };
+    let place = |url: &str| canonical(url).replace("https://", "http://");
     theirs.find(|url| ours.iter().any(|ours| place(ours) == place(url)))
 }
 

@@ -16,6 +16,7 @@ mod door;
 mod history;
 mod install;
 mod meet;
+mod promoted;
 mod proof;
 mod quorum;
 mod record;
@@ -24,6 +25,7 @@ mod spared;
 mod stream;
 mod turn;
 mod voter;
+mod waiting;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -36,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 use crate::client::Role;
 use crate::config::Config;
 use crate::daemon::data_dir::DataDir;
+use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::peer::{Inbound, Transport, join};
@@ -60,7 +63,7 @@ struct App {
     board: Arc<Board>,
     /// Told when the process is, and when the lock is lost.
     stop: CancellationToken,
-    /// Told when the process is.
+    /// Told when the process is, and when the standby was promoted.
     quit: CancellationToken,
     holder: Holder,
     /// One of the standby's that answered.
@@ -89,6 +92,8 @@ pub async fn run(
             return Err(Fatal::new(Exit::SameCluster, message));
         }
         board.proof.send_replace(Some(Proof::default()));
+        let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
+        tokio::spawn(status::watch_log_kept(Arc::clone(&board), primary));
     }
     let registry = prometheus::Registry::new();
     let metrics = Metrics::register(&registry)
@@ -270,11 +275,11 @@ impl App {
     fn holder_among(&self, joined: &join::Found) -> Holder {
         let mut members = joined.members.iter();
         let us = members.find(|member| member.id == joined.identity.us);
-        let ours = self.config.peers.advertise.trim_end_matches('/');
+        let ours = self.config.peers.advertise.as_str();
         let others = us.into_iter().flat_map(|us| &us.peer_urls);
-        let others = others.filter(|url| url.trim_end_matches('/') != ours);
+        let others = others.map(|url| canonical(url)).filter(|url| url != ours);
         Holder {
-            others: others.cloned().collect(),
+            others: others.collect(),
             ..self.holder.clone()
         }
     }

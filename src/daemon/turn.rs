@@ -12,7 +12,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::door::Door;
-use super::{App, listen_error, meet, panicked, voter};
+use super::waiting::Presence;
+use super::{App, listen_error, meet, panicked, promoted, voter};
 use crate::config::Config;
 use crate::exit::{Exit, Fatal};
 use crate::peer::Inbound;
@@ -147,14 +148,17 @@ impl Process {
                 WaitsFor::Holder(what) => Phase::Waiting(what),
             });
         };
+        let mut presence = Presence::new(&self.config);
         let taken = tokio::select! {
             taken = Box::pin(Lock::take(standby, &wanted, &self.stop, show)) => {
                 let stopped = Taken::Over(Over::Process(Exit::Ok));
                 taken.map(|lock| lock.map_or(stopped, |lock| Taken::Ours(Box::new(lock))))
             }
             never = Box::pin(self.look_for_us()) => match never {},
+            never = Box::pin(presence.keep(&self.board)) => match never {},
             () = Box::pin(self.stand_in(door)) => Ok(Taken::Over(Over::Lost)),
         };
+        Box::pin(presence.end()).await;
         self.board.barred.send_replace(None);
         taken
     }
@@ -213,18 +217,19 @@ impl Process {
         door: &Door,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Over, Fatal> {
-        let stop = self.stop.child_token();
+        let quit = self.stop.child_token();
+        let stop = quit.child_token();
         let app = App {
             config: self.config.clone(),
             board: Arc::clone(&self.board),
             stop: stop.clone(),
-            quit: self.stop.clone(),
+            quit,
             holder: lock.holder().clone(),
             endpoint: lock.standby().endpoint().to_owned(),
             transport: door.transport.clone(),
         };
         let is_voter = door.transport.is_voter();
-        let mut living = tokio::spawn(Box::pin(app.live(inbox, self.metrics.clone())));
+        let mut living = Box::pin(self.live(app, inbox));
         let (ended, over) = tokio::select! {
             ended = &mut living => (ended, None),
             lost = self.keep(lock) => {
@@ -244,7 +249,7 @@ impl Process {
                 (living.await, Some(Over::CutOff))
             }
         };
-        let over = match ended.unwrap_or_else(|_| Err(panicked())) {
+        let over = match ended {
             Ok(Exit::TakenOver) => Ok(Over::Lost),
             Ok(Exit::Ok) => Ok(over.unwrap_or(Over::Process(Exit::Ok))),
             Ok(exit) => Ok(Over::Process(exit)),
@@ -264,6 +269,19 @@ impl Process {
             return Box::pin(staying).await.map(Over::Process);
         }
         over
+    }
+
+    /// Runs the stream in a task of its own, until it ends or the standby is promoted.
+    async fn live(&self, app: App, inbox: mpsc::Receiver<Inbound>) -> Result<Exit, Fatal> {
+        let (quit, transport) = (app.quit.clone(), app.transport.clone());
+        let mut living = tokio::spawn(Box::pin(app.live(inbox, self.metrics.clone())));
+        tokio::select! {
+            ended = &mut living => ended.map_err(|_| panicked())?,
+            why = Box::pin(promoted::wait(&self.config, &self.board, &transport)) => {
+                quit.cancel();
+                living.await.map_err(|_| panicked())?.and(Err(why))
+            }
+        }
     }
 
     /// Renews the lock until another replica may have it. The only one goes on without it, with the

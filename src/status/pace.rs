@@ -9,6 +9,8 @@ pub(super) struct Pace {
     samples: VecDeque<Sample>,
     /// By the latest entries that were received.
     entry_bytes: Option<u64>,
+    /// The entries that its members keep, once they have said so.
+    pub(super) log_kept: Option<u64>,
 }
 
 /// How far everything was at one moment.

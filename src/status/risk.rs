@@ -2,13 +2,7 @@
 
 use super::pace::Pace;
 use super::page::{HeadroomPage, LossPage, Page};
-
-/// What a leader keeps when it cuts its log: etcd's default, and fixed in older releases. Up to 3.5
-/// it cuts only once in 100,000 entries, and a member that was restarted from 3.6 on may have less.
-///
-/// # Source
-/// etcd `server/etcdserver/server.go`, `DefaultSnapshotCatchUpEntries`.
-pub const LOG_KEPT_ENTRIES: u64 = 5_000;
+use crate::peer::flags::Flags;
 
 impl Page {
     /// Works out both. `missing`: entries that the standby lacks, if that is known; `seconds`: for
@@ -35,7 +29,8 @@ impl Page {
         };
         let missing = missing.filter(|_| self.raft.durable > 0);
         self.headroom = missing.map(|missing| {
-            let entries = LOG_KEPT_ENTRIES.saturating_sub(missing);
+            let kept = pace.log_kept.unwrap_or_else(|| Flags::default().log_kept());
+            let entries = kept.saturating_sub(missing);
             let rate = pace.entries_per_second();
             let left = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
             HeadroomPage {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::page::{LagPage, Page};
 use super::snapshot::SnapshotPage;
+use crate::etcd::plural::counted;
 use crate::replica::Proof;
 
 /// A leader that was not heard for so long is lost: it sends a heartbeat every 100 ms by default.
@@ -129,8 +130,8 @@ impl Page {
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
             format!(
-                "somebody else changed {left} keys of the standby, and they are not as they were yet: \
-                 the primary's values come from --primary-endpoints"
+                "somebody else changed {} of the standby, not mended yet: the primary's values come \
+                 from --primary-endpoints", counted(left, "key")
             )
         })
     }
@@ -147,7 +148,8 @@ impl Page {
             } = snapshot;
             return Some(format!(
                 "the standby needs a snapshot of the primary ({stage}, \
-                 {received_bytes} bytes, {keys_compared} of {keys} keys)"
+                 {received_bytes} bytes, {keys_compared} of {})",
+                counted(keys, "key")
             ));
         }
         if self.phase != "streaming" {
@@ -209,7 +211,10 @@ fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Stri
     // What was missing in the beginning is older than we know.
     let is_late = behind > PROVEN_FOR.as_secs_f64() || followed - behind < told_after;
     is_late.then(|| {
-        format!("the standby lacks {missing} entries of the primary: wait until it has caught up")
+        format!(
+            "the standby lacks {} of the primary: wait until it has caught up",
+            counted(missing, "entry")
+        )
     })
 }
 

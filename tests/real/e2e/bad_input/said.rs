@@ -176,7 +176,9 @@ async fn a_learner_that_must_not_be_updated() -> Result<()> {
         why.is_some_and(|why| why.contains(&remove))
     };
     let status = syncer.wait_status(&remove, SOON, known).await?;
-    paste(status["waiting_for"].as_str().unwrap_or_default()).await?;
+    let why = status["waiting_for"].as_str().unwrap_or_default();
+    let (this_one, _) = why.split_once("if it is another").unwrap_or_default();
+    paste(this_one).await?;
     wait_streaming(&mut syncer).await?;
     Ok(())
 }

@@ -1,0 +1,64 @@
+//! Shows in the standby that this replica waits for the lock, for `status` on other hosts. IO.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use crate::client::{Cluster, Failure, Role};
+use crate::config::Config;
+use crate::etcd::ids::LeaseId;
+use crate::status::{Board, Phase, waiting_lease};
+
+const TTL_SECONDS: i64 = 10;
+const RENEW_EVERY: Duration = Duration::from_secs(3);
+/// A takeover waits no longer for the lease to be revoked: it expires anyway.
+const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// A lease without keys. Nothing but `status` depends on it.
+pub(super) struct Presence {
+    standby: Cluster,
+    lease: LeaseId,
+    may_exist: bool,
+}
+
+impl Presence {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            standby: config.standby.cluster(Role::STANDBY, Duration::ZERO),
+            lease: waiting_lease(&config.replica.stream, &config.peers.advertise),
+            may_exist: false,
+        }
+    }
+
+    /// Keeps the lease alive while another replica has the lock.
+    pub(super) async fn keep(&mut self, board: &Board) -> Infallible {
+        loop {
+            // First, so that a short wait after a restart leaves no trace.
+            sleep(RENEW_EVERY).await;
+            let waits = matches!(*board.phase.borrow(), Phase::Waiting(_));
+            if waits && let Err(failure) = self.renew().await {
+                tracing::debug!(error = %failure, "cannot show that this replica waits");
+                self.standby.leave_endpoint();
+            }
+        }
+    }
+
+    async fn renew(&mut self) -> Result<(), Failure> {
+        self.may_exist = true;
+        let ttls = self.standby.renew(&[self.lease]).await?;
+        if ttls.iter().any(Option::is_some) {
+            return Ok(());
+        }
+        let granted = self.standby.grant(&[(self.lease, TTL_SECONDS)]).await;
+        granted.into_iter().collect()
+    }
+
+    pub(super) async fn end(self) {
+        let leases = [self.lease];
+        let revoking = self.standby.revoke(&leases);
+        if self.may_exist && timeout(REVOKE_TIMEOUT, revoking).await != Ok(Ok(())) {
+            tracing::debug!("left the lease of a waiting replica to expire");
+        }
+    }
+}

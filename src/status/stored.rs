@@ -1,0 +1,139 @@
+//! The streams of a standby, as its records and leases show them. Only reads. IO.
+//!
+//! Nothing is stored for this view alone: earlier releases refuse a checkpoint with a field that
+//! they do not know, and a key of its own would cost an aligned standby a revision. A replica that
+//! waits shows itself by a lease without keys, which costs none.
+
+use std::time::SystemTime;
+
+use etcd_client::GetOptions;
+use serde::Serialize;
+
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::url::canonical;
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use crate::pipeline::reserved;
+use crate::replica::lock::lease_of;
+
+#[derive(Debug, Serialize)]
+pub struct StoredStream {
+    pub name: String,
+    pub state: StoredState,
+    /// Why the record is unreadable.
+    pub error: Option<String>,
+    pub checkpoint: Option<StoredCheckpoint>,
+    /// Whether a process holds the lock.
+    pub is_locked: bool,
+    /// The last writer first.
+    pub replicas: Vec<StoredReplica>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoredState {
+    Streaming,
+    Installing,
+    Promoting,
+    Promoted,
+    Unreadable,
+}
+
+#[derive(Debug, Serialize)]
+pub struct StoredCheckpoint {
+    pub primary_cluster_id: String,
+    pub scope: String,
+    pub index: u64,
+    pub revision: i64,
+    /// By the writer's clock and ours.
+    pub seconds_ago: Option<f64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct StoredReplica {
+    pub url: String,
+    pub is_waiting: bool,
+}
+
+/// The lease that a replica renews while it waits for the lock.
+#[must_use]
+pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
+    // No stream has such a name.
+    lease_of(&format!("{stream}\0waiting\0{}", canonical(url)))
+}
+
+/// All streams of a standby.
+///
+/// # Errors
+/// If the standby does not answer, or refuses.
+pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
+    let (mut streams, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
+    let first = GetOptions::new()
+        .with_range(reserved::range().request_end())
+        .with_keys_only()
+        .with_limit(1);
+    while let Some(found) = standby.get(&from, first.clone()).await?.kvs().first() {
+        from = match reserved::stream_of(found.key()) {
+            Some(name) => {
+                streams.extend(Box::pin(read(standby, name)).await?);
+                // Skips its ledger: `0` is the byte after `/`.
+                format!("{}{name}0", reserved::PREFIX).into_bytes()
+            }
+            None => [found.key(), b"\0"].concat(),
+        };
+    }
+    Ok(streams)
+}
+
+async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Failure> {
+    let record = if let Some(stored) = standby.read(&reserved::checkpoint_key(name)).await? {
+        Checkpoint::decode(&stored.value).map(|checkpoint| match checkpoint.phase {
+            Phase::Streaming => (StoredState::Streaming, checkpoint),
+            Phase::Installing { .. } => (StoredState::Installing, checkpoint),
+        })
+    } else if let Some(stored) = standby.read(&reserved::promotion_key(name)).await? {
+        Promotion::decode(&stored.value).map(|promotion| match promotion.is_open() {
+            true => (StoredState::Promoted, promotion.checkpoint),
+            false => (StoredState::Promoting, promotion.checkpoint),
+        })
+    } else {
+        return Ok(None);
+    };
+    let error = record.as_ref().err().map(ToString::to_string);
+    let (state, checkpoint) = record.ok().unzip();
+    let mut replicas = Vec::new();
+    if let Some(holder) = checkpoint.as_ref().and_then(|it| it.holder.as_ref()) {
+        for url in [&holder.url].into_iter().chain(&holder.others) {
+            replicas.push(StoredReplica {
+                url: canonical(url),
+                is_waiting: is_granted(standby, waiting_lease(name, url)).await?,
+            });
+        }
+    }
+    Ok(Some(StoredStream {
+        name: name.to_owned(),
+        state: state.unwrap_or(StoredState::Unreadable),
+        error,
+        checkpoint: checkpoint.as_ref().map(StoredCheckpoint::of),
+        is_locked: is_granted(standby, lease_of(name)).await?,
+        replicas,
+    }))
+}
+
+async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
+    let found = standby.look_at_leases(&[lease]).await?;
+    Ok(found.iter().any(Option::is_some))
+}
+
+impl StoredCheckpoint {
+    fn of(checkpoint: &Checkpoint) -> Self {
+        let age = super::look::since_1970(SystemTime::now()) - checkpoint.time as f64;
+        Self {
+            primary_cluster_id: checkpoint.primary.to_string(),
+            scope: checkpoint.scope.to_string(),
+            index: checkpoint.index.0,
+            revision: checkpoint.revision.0,
+            seconds_ago: (checkpoint.time > 0).then_some(age.max(0.0)),
+        }
+    }
+}
