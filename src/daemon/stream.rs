@@ -9,8 +9,9 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::promoted::check_as_promoted_user;
 use super::{App, meet, panicked};
-use crate::config::{Client, OnNewHistory};
+use crate::config::OnNewHistory;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal, Halt};
 use crate::learner::{self, Cut, Delivery, Learner};
@@ -20,7 +21,7 @@ use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{CommittedEntry, Judge};
 use crate::replay::capture::Capture;
 use crate::replica::standby::Etcd;
-use crate::replica::{self, ContactError, Replica, check_not_promoted, promoted_user, state_file};
+use crate::replica::{self, ContactError, Replica, state_file};
 use crate::status::Phase;
 
 /// What stays the same for the life of the process.
@@ -241,13 +242,7 @@ impl App {
         if halt.exit != Exit::StandbyRefuses {
             return None;
         }
-        let ours = &self.config.standby;
-        let client = Client {
-            session: ours.session.as_user(&promoted_user(&ours.user)),
-            ..ours.clone()
-        };
-        let (mut standby, stream) = (client.open(), &self.config.replica.stream);
-        let looked = timeout(FENCE_PATIENCE, check_not_promoted(&mut standby, stream));
+        let looked = timeout(FENCE_PATIENCE, check_as_promoted_user(&self.config));
         let why = looked.await.ok()?.err()?;
         matches!(why, ContactError::Promoted { .. }).then(|| Halt::new(Exit::Fenced, &why))
     }
