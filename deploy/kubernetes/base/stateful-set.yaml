@@ -23,7 +23,7 @@ spec:
                 matchLabels:
                   app.kubernetes.io/name: etcd-syncer
       automountServiceAccountToken: false
-      # Variables of services would be taken for options: both begin with ETCD_SYNCER_.
+      # Variables of services are not needed, and look like options: both begin with ETCD_SYNCER_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true

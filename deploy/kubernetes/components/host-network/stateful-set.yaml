@@ -14,5 +14,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            # The program puts an IPv6 address in brackets.
             - name: ETCD_SYNCER_ADVERTISE_PEER_URL
               value: http://$(NODE_ADDRESS):2390
