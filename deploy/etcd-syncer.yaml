@@ -1,5 +1,5 @@
 # Configuration of `etcd-syncer run --config etcd-syncer.yaml`. Flags and the environment weigh more.
-# Lists may be written with commas, as here, or as YAML lists.
+# Lists may be written with commas, as here, or as YAML lists. `etcd-syncer config` shows how it is read.
 
 # Peer URLs of the primary's members; one that answers is enough.
 primary-peer-urls: http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380
@@ -46,9 +46,9 @@ log-format: text
 
 # What a batch may hold, and what may wait in memory.
 batch-ops-max: 1000
-batch-bytes-max: 1048576
-receive-bytes-max: 268435456
-snapshot-bytes-max: 68719476736
+batch-bytes-max: 1MiB
+receive-bytes-max: 256MiB
+snapshot-bytes-max: 64GiB
 history: auto
 standby-timeout: 5s
 

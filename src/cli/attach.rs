@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use super::ask::is_confirmed;
-use super::report::{print_json, unwritten};
-use super::text::{Tone, wrapped};
+use super::report::{print_json, say};
+use super::text::Screen;
 use crate::attach::{Added, Attaching, Check, Detaching, Known, Leftover, Outcome};
 use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
@@ -21,10 +21,10 @@ pub(super) struct Attach {
         long,
         env = "ETCD_SYNCER_REPLICA_PEER_URLS",
         value_delimiter = ',',
-        value_parser = advertised_url,
+        value_parser = config::REPLICA_URLS,
         value_name = "URL,.."
     )]
-    replica_peer_urls: Vec<String>,
+    replica_peer_urls: Vec<config::Urls>,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -82,14 +82,14 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
     let attaching = Attaching {
         config: args.run.check().map_err(usage)?,
-        replicas: args.replica_peer_urls,
+        replicas: args.replica_peer_urls.concat(),
     };
-    let (verb, runtime, mut out) = (args.verb, super::runtime()?, io::stdout());
-    let tone = Tone::of_stdout();
+    let (verb, runtime) = (args.verb, super::runtime()?);
+    let screen = Screen::of_stdout();
     let mut show = |check: &Check| {
         if !verb.json {
             // The terminal may be gone; the outcome is in the exit code, too.
-            let _gone = row(check, tone, &mut io::stdout());
+            let _gone = row(check, screen, &mut io::stdout());
         }
     };
     let looking = Box::pin(attaching.look(&mut show));
@@ -107,7 +107,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
             "\nLearner {member} is there. Now start `etcd-syncer run` with the same options, if it does \
              not run yet, and watch it with `etcd-syncer status --watch`."
         );
-        writeln!(out, "{}", wrapped(&text, 0)).map_err(unwritten)?;
+        say(&text)?;
     }
     Ok(Exit::Ok)
 }
@@ -135,7 +135,7 @@ async fn change(attaching: &Attaching, known: &Known, verb: &Verb) -> Result<Opt
         return Ok(Some(added));
     }
     let question = format!(
-        "Learner {} was added, and {} do not connect to it. Remove it again?",
+        "Learner {} was added, and has no connection from {}. Remove it again?",
         added.member,
         added.unreached_by.join(", ")
     );
@@ -147,17 +147,17 @@ async fn change(attaching: &Attaching, known: &Known, verb: &Verb) -> Result<Opt
 }
 
 /// A row of the table.
-fn row(check: &Check, tone: Tone, out: &mut impl Write) -> io::Result<()> {
+fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
     let word = match check.outcome {
-        Outcome::Ok => tone.good("ok      "),
-        Outcome::Warning => tone.doubtful("warning "),
-        Outcome::Error => tone.bad("error   "),
+        Outcome::Ok => screen.good("ok      "),
+        Outcome::Warning => screen.doubtful("warning "),
+        Outcome::Error => screen.bad("error   "),
     };
     const INDENT: usize = 26;
-    let found = wrapped(&check.found, INDENT);
+    let found = screen.wrapped(&check.found, INDENT);
     writeln!(out, "{word} {:<16} {found}", check.what)?;
     if let Some(remedy) = &check.remedy {
-        let remedy = wrapped(&format!("-> {remedy}"), INDENT);
+        let remedy = screen.wrapped(&format!("-> {remedy}"), INDENT);
         writeln!(out, "{:INDENT$}{remedy}", "")?;
     }
     Ok(())
@@ -172,10 +172,9 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
         member: args.member,
         url: args.advertise_peer_url,
     };
-    let (verb, runtime, mut out) = (args.verb, super::runtime()?, io::stdout());
+    let (verb, runtime) = (args.verb, super::runtime()?);
     let looking = Box::pin(detaching.look());
     let found = runtime.block_on(aloud("asking the primary", looking))?;
-    let mut say = |text: &str| writeln!(out, "{}", wrapped(text, 0)).map_err(unwritten);
     let is_removed = match &found {
         None => false,
         Some(found) => {

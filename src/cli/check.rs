@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::report;
 use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::check::{Differences, Kind, Options, Report};
 use crate::switchover::members::{self, Verdict};
@@ -33,7 +34,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with_all = ["quick", "repair"])]
     members: bool,
     /// Read at most so many bytes a second of each cluster.
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES", value_parser = config::size(1_u64))]
     max_rate: Option<u64>,
     /// Print the report as JSON.
     #[arg(long)]
@@ -101,7 +102,11 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
 }
 
 fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
-    let (keys, bytes, seconds) = (report.keys, report.bytes, report.seconds);
+    let (keys, bytes, seconds) = (
+        counted(report.keys, "key"),
+        counted(report.bytes, "byte"),
+        report.seconds,
+    );
     if let Some(repaired) = &report.repaired {
         print_differences(&repaired.differences, out)?;
         print_all(&repaired.users, out)?;
@@ -109,15 +114,17 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     }
     writeln!(
         out,
-        "compared {keys} keys ({bytes} bytes) and {} leases in {seconds:.1} s, up to the primary's \
+        "compared {keys} ({bytes}) and {} in {seconds:.1} s, up to the primary's \
          revision {}",
-        report.leases, report.revision
+        counted(report.leases, "lease"),
+        report.revision
     )?;
     let missing = report.latest_revision.saturating_sub(report.revision);
     if missing > 0 {
         writeln!(
             out,
-            "{missing} later revisions were still on their way to the standby"
+            "{} had not reached the standby yet",
+            counted(missing, "later revision")
         )?;
     }
     print_differences(&report.differences, out)?;
@@ -153,7 +160,12 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
             Kind::Leased => "attached to a lease of the standby",
             Kind::Ledger => "of which the ledger has another revision, version or lease",
         };
-        writeln!(out, "{count} keys {kind}, such as {}", examples.join(", "))?;
+        writeln!(
+            out,
+            "{} {kind}, such as {}",
+            counted(count, "key"),
+            examples.join(", ")
+        )?;
     }
     Ok(())
 }
@@ -171,8 +183,13 @@ fn print_members(report: &members::Report, out: &mut impl Write) -> io::Result<(
         };
         writeln!(
             out,
-            "member {} ({}{leader}) at {}, etcd {}: {} keys, digest {:08x}, {auth}",
-            member.id, member.name, member.endpoint, member.version, member.keys, member.digest
+            "member {} ({}{leader}) at {}, etcd {}: {}, digest {:08x}, {auth}",
+            member.id,
+            member.name,
+            member.endpoint,
+            member.version,
+            counted(member.keys, "key"),
+            member.digest
         )?;
     }
     print_all(&report.unreachable, out)?;

@@ -3,7 +3,11 @@
 mod ask;
 mod attach;
 mod check;
+mod config;
+#[cfg(test)]
+mod documents_tests;
 mod dump;
+mod help;
 #[cfg(test)]
 mod options_tests;
 mod parse;
@@ -23,15 +27,15 @@ mod version;
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, Command as Definition, CommandFactory as _, Parser, Subcommand};
+use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 
-use crate::config::Retired;
+use crate::config::{Retired, lenient};
 use crate::exit::{Exit, Fatal};
 
 /// Replicates an etcd cluster (the primary) into an independent one (the standby), as a raft
 /// learner of the primary.
 #[derive(Debug, Parser)]
-#[command(name = "etcd-syncer", version, after_help = EXIT_CODES, max_term_width = 80)]
+#[command(name = "etcd-syncer", version, max_term_width = 80)]
 struct Cli {
     /// YAML file with options, under the same names without the dashes in front.
     #[arg(
@@ -49,13 +53,14 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Look whether everything is ready, and add this program to the primary as a learner.
-    #[command(after_help = ATTACH_EXAMPLE)]
     Attach(Box<attach::Attach>),
     /// Follow a primary and keep a standby equal to it.
-    #[command(after_help = RUN_EXAMPLE)]
     Run(Box<crate::config::RunArgs>),
-    /// Show at a glance how a running process does; the exit code is 0 if it is in sync.
-    Status(status::Args),
+    /// Show at a glance how a running process does, or with --standby-endpoints on the command
+    /// line all streams of a standby. The exit code is 0 if they are in sync.
+    Status(Box<status::Args>),
+    /// Take the options of `run`, and print each setting and its source, without connecting.
+    Config(Box<config::Args>),
     /// Remove this program's learner from the primary.
     Detach(attach::Detach),
     /// Bring what is on the disks of a primary, in a saved snapshot or a captured log to a standby.
@@ -85,60 +90,9 @@ enum Command {
 
 const PROCESS: &str = "Process";
 
-const RUN_EXAMPLE: &str = "\
-Example:
-  etcd-syncer run \\
-    --primary-peer-urls=http://10.0.0.1:2380,http://10.0.0.2:2380 \\
-    --primary-endpoints=http://10.0.0.1:2379,http://10.0.0.2:2379 \\
-    --listen-peer-url=http://0.0.0.0:2390 \\
-    --advertise-peer-url=http://10.0.0.9:2390 \\
-    --standby-endpoints=http://10.1.0.1:2379,http://10.1.0.2:2379";
-
-const ATTACH_EXAMPLE: &str = "\
-Example, with the configuration of `run`:
-  etcd-syncer attach --config=/etc/etcd-syncer.yaml --dry-run";
-
-const EXIT_CODES: &str = "\
-Exit codes:
-   0  done, or stopped by SIGTERM or SIGINT with everything written
-   1  failed; not in sync; what was compared differs
-   2  nobody answers who could tell, or what was to be compared cannot be read
-  10  the primary's URLs answer, but not as etcd peers
-  11  the URLs of the primary, or the standby, are of different clusters
-  12  the advertised peer URL belongs to a voter
-  13  primary and standby are the same cluster
-  14  the standby holds keys in scope and no checkpoint, or they are another's
-  15  the checkpoint belongs to another primary or scope, or cannot be read
-  16  this version, or these files, cannot go on from the checkpoint
-  17  this member was removed from the primary
-  18  another process took the stream over, or the standby was promoted
-  19  the stream had halted before the process was stopped
-  20  an address to listen on is taken
-  21  a data directory is unusable, or in use
-  22  the standby refuses us
-  64  bad usage or configuration";
-
 /// What the command line has, as it is parsed and documented.
 fn command() -> Definition {
-    with_help(Retired::added_to(Cli::command()))
-}
-
-/// Puts `--help` after what matters more.
-fn with_help(command: Definition) -> Definition {
-    let heading = command
-        .get_arguments()
-        .any(|arg| arg.get_help_heading() == Some(PROCESS))
-        .then_some(PROCESS);
-    let help = Arg::new("help")
-        .short('h')
-        .long("help")
-        .action(ArgAction::Help)
-        .help("Print help, and with -h a summary")
-        .help_heading(heading);
-    command
-        .disable_help_flag(true)
-        .arg(help)
-        .mut_subcommands(with_help)
+    help::added_to(lenient(Retired::added_to(Cli::command())))
 }
 
 /// Parses the arguments and does what they say.
@@ -150,11 +104,21 @@ pub fn main() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     process::note_retired(given.retired);
-    match given.options.command {
+    execute(given.options.command, &given.sources).map_err(|mut fatal| {
+        if fatal.exit == Exit::Usage {
+            fatal.message = given.sources.file.locate(&fatal.message);
+        }
+        fatal
+    })
+}
+
+fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
+    match command {
+        Command::Config(args) => config::main(*args, sources),
         Command::Attach(args) => attach::attach(*args),
         Command::Detach(args) => attach::detach(args),
         Command::Run(args) => run::main(*args),
-        Command::Status(args) => status::main(&args),
+        Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args),
         Command::Seed(args) => seed::main(*args),
         Command::Promote(args) => switchover::promote(args),
@@ -164,7 +128,7 @@ pub fn main() -> Result<Exit, Fatal> {
         Command::Resync(args) => resync::main(args),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
-        Command::Completions(args) => Ok(version::completions(&args)),
+        Command::Completions(args) => version::completions(&args),
         Command::ManPages(args) => version::man_pages(&args),
     }
 }

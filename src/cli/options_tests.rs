@@ -38,8 +38,11 @@ fn row(text: &mut String, option: &Arg) {
 fn section(text: &mut String, name: &str, command: &Command) {
     let about = command.get_about().map(ToString::to_string);
     writeln!(text, "\n## {name}\n\n{}\n", about.unwrap_or_default()).unwrap();
+    // `config` would repeat all of `run`.
+    let is_listed = |option: &&Arg| name != "config" || option.get_env().is_none();
     let options = command
         .get_arguments()
+        .filter(is_listed)
         .filter(|option| !option.is_hide_set());
     let mut options = options
         .filter(|option| option.get_long().is_some_and(|long| long != "help"))
@@ -62,15 +65,6 @@ fn section(text: &mut String, name: &str, command: &Command) {
     }
 }
 
-/// The headings and the options, without what is said of them.
-fn outline(text: &str) -> Vec<&str> {
-    let lines = text.lines();
-    let lines = lines.filter(|line| line.starts_with("## ") || line.starts_with("| `--"));
-    lines
-        .map(|line| line.split(" | ").next().unwrap_or_default())
-        .collect()
-}
-
 #[test]
 fn the_guide_lists_the_options() {
     let mut text = HEAD.to_owned();
@@ -84,9 +78,8 @@ fn the_guide_lists_the_options() {
         std::fs::write(GUIDE, &text).unwrap();
         return;
     }
-    assert_eq!(
-        outline(&is),
-        outline(&text),
+    assert!(
+        is == text,
         "{GUIDE} is out of date: run this test with ETCD_SYNCER_REWRITE=1"
     );
 }

@@ -4,67 +4,86 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::builder::Resettable;
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgMatches, Command, Parser};
 
-use crate::config::{File, Retired, is_left_out};
+use super::{help, report};
+use crate::config::{self, File, Retired, is_left_out};
 use crate::exit::{Exit, Fatal};
 
 /// The options from the command line, the environment and the file.
 pub(super) struct Given<P> {
     pub(super) options: P,
     pub(super) retired: Vec<&'static Retired>,
+    pub(super) sources: Sources,
+}
+
+/// Where the options of the subcommand came from.
+pub(super) struct Sources {
+    pub(super) matches: ArgMatches,
+    pub(super) file: File,
 }
 
 /// None if only help was asked for.
-pub(super) fn parse<P: Parser>(command: Command) -> Result<Option<Given<P>>, Fatal> {
+pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>, Fatal> {
+    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
     let arguments = without_empty_options(&command, std::env::args_os());
-    let Some(matches) = matches(command.clone(), &arguments, "")? else {
-        return Ok(None);
-    };
-    let Some(path) = matches.get_one::<PathBuf>("config") else {
-        return given(&matches).map(Some);
-    };
-    let run = command.find_subcommand("run").cloned().unwrap_or_default();
-    let file = File::read(path, &run).map_err(|error| Fatal::new(Exit::Usage, error))?;
-    let subcommand = matches.subcommand_name().unwrap_or_default().to_owned();
-    let command = command.mut_subcommand(subcommand, |subcommand| file.applied_to(subcommand));
-    // Flags and variables were good, so what is wrong now comes from the file.
-    let place = format!("read the configuration {}: ", path.display());
-    let matches = self::matches(command, &arguments, &place)?;
-    matches.map(|matches| given(&matches)).transpose()
-}
-
-fn matches(
-    command: Command,
-    arguments: &[OsString],
-    place: &str,
-) -> Result<Option<ArgMatches>, Fatal> {
-    match without_empty_variables(command).try_get_matches_from(arguments) {
-        Ok(matches) => Ok(Some(matches)),
-        Err(error) if error.use_stderr() => Err(wrong(&error, place)),
-        Err(help) => {
-            // Nothing can be done about a terminal that is gone.
-            let _ = help.print();
-            Ok(None)
-        }
+    if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
+        command = help::summarised(command);
     }
+    let read = |command| without_empty_variables(command).try_get_matches_from(&arguments);
+    let mut matches = match read(command.clone()) {
+        Ok(matches) => matches,
+        Err(error) if error.use_stderr() => return Err(wrong(&error)),
+        Err(help) => return report::unless_closed(help.print()).map(|()| None),
+    };
+    config::check_variables(&command, &matches).map_err(usage)?;
+    let mut file = File::default();
+    if let Some(path) = matches.get_one::<PathBuf>("config")
+        && let Some((verb, given)) = matches.subcommand()
+    {
+        let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
+        file = File::read(path, &find("run")).map_err(usage)?;
+        file = file.in_effect(&find(verb), given);
+        let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
+        // Flags and variables were good, so an error now comes from the file.
+        matches = read(command).map_err(|error| wrong_in(&file, error))?;
+    }
+    let options = P::from_arg_matches(&matches).map_err(|error| wrong(&error))?;
+    let retired = Retired::given(&matches).collect();
+    let (_, matches) = matches.remove_subcommand().unwrap_or_default();
+    let sources = Sources { matches, file };
+    Ok(Some(Given {
+        options,
+        retired,
+        sources,
+    }))
 }
 
-fn given<P: Parser>(matches: &ArgMatches) -> Result<Given<P>, Fatal> {
-    let options = P::from_arg_matches(matches).map_err(|error| wrong(&error, ""))?;
-    let retired = Retired::given(matches).collect();
-    Ok(Given { options, retired })
-}
-
-fn wrong(error: &clap::Error, place: &str) -> Fatal {
+fn wrong(error: &clap::Error) -> Fatal {
     let text = error.render().to_string();
     if text.contains("-----BEGIN") {
         let message =
             "an argument is the text of a key or a certificate: give the path of its file";
-        return Fatal::new(Exit::Usage, format!("{place}{message}"));
+        return Fatal::new(Exit::Usage, message);
     }
-    let text = text.trim_start_matches("error: ").trim_end();
-    Fatal::new(Exit::Usage, format!("{place}{text}"))
+    Fatal::new(Exit::Usage, text.trim_start_matches("error: ").trim_end())
+}
+
+/// A password may stand in the file by mistake, so only a number with its unit is repeated.
+fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
+    let is_number = |text: &str| {
+        let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+        unit.len() < text.len() && unit.len() <= 3
+    };
+    let value = error.get(ContextKind::InvalidValue);
+    if value.is_some_and(|value| !is_number(&value.to_string())) {
+        let hidden = ContextValue::String("(not shown)".to_owned());
+        error.insert(ContextKind::InvalidValue, hidden);
+    }
+    let message = wrong(&error).message;
+    let without_tips = message.split("\n\n").next().unwrap_or_default();
+    Fatal::new(Exit::Usage, file.locate(without_tips))
 }
 
 /// Removes the variables that are set to nothing.

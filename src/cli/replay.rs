@@ -9,6 +9,7 @@ use super::report;
 use crate::config::{self, LogFormat, StandbyArgs, StreamArgs};
 use crate::etcd::commands::{Commands, Reached};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
+use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::replay::{self, From, Listed, Report, Tail};
@@ -154,10 +155,10 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     } else {
         "not applied"
     };
-    let (count, member) = (tail.count, tail.member);
+    let (count, member) = (counted(tail.count, "entry"), tail.member);
     writeln!(
         out,
-        "undetermined  {count} entries in the log of member {member}, {done}:"
+        "undetermined  {count} in the log of member {member}, {done}:"
     )?;
     for entry in &tail.listed {
         let keys: Vec<String> = entry.keys.iter().map(ToString::to_string).collect();
@@ -169,7 +170,7 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     let listed = u64::try_from(tail.listed.len()).unwrap_or(u64::MAX);
-    match count.saturating_sub(listed) {
+    match tail.count.saturating_sub(listed) {
         0 => Ok(()),
         more => writeln!(out, "  and {more} more, which `etcd-syncer dump wal` shows"),
     }

@@ -1,31 +1,48 @@
 //! Prints what a command found or did: in words, or as JSON for a program. IO.
 
-use std::io::{self, StdoutLock, Write as _};
+use std::io::{self, Write as _};
 
 use serde::Serialize;
 
+use super::text::Screen;
 use crate::exit::{Exit, Fatal};
 
 /// Prints a report in `words`, or as JSON.
 pub(super) fn print<R: Serialize>(
     report: &R,
     as_json: bool,
-    words: impl FnOnce(&R, &mut StdoutLock<'static>) -> io::Result<()>,
+    words: impl FnOnce(&R, &mut Vec<u8>) -> io::Result<()>,
 ) -> Result<(), Fatal> {
     if as_json {
         return print_json(report);
     }
-    words(report, &mut io::stdout().lock()).map_err(unwritten)
+    let mut text = Vec::new();
+    words(report, &mut text).map_err(unwritten)?;
+    say(String::from_utf8_lossy(&text).trim_end())
+}
+
+/// Prints lines of prose, fitted to the terminal.
+pub(super) fn say(text: &str) -> Result<(), Fatal> {
+    let text = Screen::of_stdout().fitted(text);
+    unless_closed(writeln!(io::stdout(), "{text}"))
+}
+
+/// A reader that has seen enough, such as `head`, is no error, and changes no exit code.
+pub(super) fn unless_closed(written: io::Result<()>) -> Result<(), Fatal> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(unwritten),
+    }
 }
 
 /// Prints a report as JSON.
 pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
     let text = serde_json::to_string_pretty(report).map_err(io::Error::other);
     let printed = text.and_then(|text| writeln!(io::stdout(), "{text}"));
-    printed.map_err(unwritten)
+    unless_closed(printed)
 }
 
-/// The end of a command whose output nobody takes.
+/// The end of a command whose output cannot be written.
 pub(super) fn unwritten(error: io::Error) -> Fatal {
     Fatal::new(Exit::Failed, format!("write the output: {error}"))
 }

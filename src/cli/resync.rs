@@ -1,8 +1,6 @@
 //! `etcd-syncer resync`.
 
-use std::io::Write;
-
-use super::report::unwritten;
+use super::report::say;
 use crate::client::aloud;
 use crate::config::{StandbyArgs, StreamName};
 use crate::etcd::ids::MemberId;
@@ -38,7 +36,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
          make another member the leader (`etcdctl move-leader`), or {again}.",
         args.stream.name, before.index, before.revision,
     );
-    writeln!(std::io::stdout(), "{text}").map_err(unwritten)?;
+    say(&text)?;
     Ok(Exit::Ok)
 }
 

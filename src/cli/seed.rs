@@ -8,6 +8,7 @@ use super::report;
 use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, StreamName, TlsArgs};
 use crate::etcd::ids::ClusterId;
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::seed::{From, Options, Report};
 use crate::tls::Target;
@@ -173,11 +174,11 @@ fn print(next: &Next<'_>, out: &mut impl Write) -> io::Result<()> {
     let report = next.report;
     writeln!(
         out,
-        "{}: {} keys, {} leases and {} users of primary {} at revision {}, index {}",
+        "{}: {}, {} and {} of primary {} at revision {}, index {}",
         report.file.display(),
-        report.keys,
-        report.leases,
-        report.users,
+        counted(report.keys, "key"),
+        counted(report.leases, "lease"),
+        counted(report.users, "user"),
         report.primary,
         report.revision,
         report.index,

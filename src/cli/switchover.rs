@@ -10,6 +10,7 @@ use super::ask::is_confirmed;
 use super::report::{self, unwritten};
 use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::Place;
 use crate::switchover::promote::{Options, Remains};
@@ -77,7 +78,7 @@ pub(super) struct Switch {
     dir: PathBuf,
     /// Go on for so long to renew the leases that clients had, for those that are moved later than
     /// their leases last.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = config::period)]
     hold: Option<Duration>,
 }
 
@@ -193,7 +194,7 @@ fn hold(args: Common, time: Duration) -> Result<(), Fatal> {
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
     let left = super::runtime()?.block_on(options.hold_leases(time))?;
-    let _gone = writeln!(err, "{left} leases are left to their clients");
+    let _gone = writeln!(err, "left {} to the clients", counted(left, "lease"));
     Ok(())
 }
 
@@ -319,15 +320,17 @@ fn describe_missing(known: &Known, remains: &Remains, out: &mut impl Write) -> i
         Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),
         Some(missing) if remains.accepts_loss || known.primary.takes_writes() => writeln!(
             out,
-            "missing  at least {missing} entries that a surviving member has: THEY WILL BE LOST"
+            "missing  at least {} that a surviving member has WILL BE LOST",
+            counted(missing, "entry")
         ),
         Some(missing) => {
+            let missing = counted(missing, "entry");
             let database = known.primary.furthest();
             let bytes = database.map_or(0, |(_, status)| status.database_bytes);
             writeln!(
                 out,
-                "missing  at least {missing} entries that a surviving member has: they are brought over \
-                 first, with its database of {bytes} bytes (or go without them: --accept-loss)"
+                "missing  at least {missing} that a surviving member has: brought over \
+                 first, with its database of {bytes} bytes (or go without: --accept-loss)"
             )
         }
         None if answers.any(|answer| answer.as_ref().is_ok_and(keeps_out)) => writeln!(
@@ -367,14 +370,15 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     if let Some(missing) = report.missing_at_least.filter(|missing| *missing > 0) {
         writeln!(
             out,
-            "At least {missing} entries that a member of the primary has are not in it."
+            "It lacks at least {} that a member of the primary has.",
+            counted(missing, "entry")
         )?;
     }
     if report.leases.missing > 0 {
         writeln!(
             out,
-            "{} keys that had a lease on the primary are not in it: they ran out.",
-            report.leases.missing
+            "It lacks {} whose lease ran out.",
+            counted(report.leases.missing, "key")
         )?;
     }
     if let Some(seconds) = report.seconds_without_writes {

@@ -3,21 +3,24 @@
 use std::fmt::Write as _;
 use std::io::IsTerminal;
 
-/// Whether there are colours.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
-    Colour,
-    Plain,
+/// Where text is shown; by default a file or a pipe.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Screen {
+    has_colours: bool,
+    /// The width of a terminal.
+    columns: Option<usize>,
 }
 
-impl Tone {
-    /// Colours for a person who has not switched them off.
+/// The width of tables in a file or a pipe.
+const COLUMNS: usize = 100;
+
+impl Screen {
     pub(super) fn of_stdout() -> Self {
         let is_off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        if std::io::stdout().is_terminal() && !is_off {
-            Self::Colour
-        } else {
-            Self::Plain
+        let size = terminal_size::terminal_size_of(std::io::stdout());
+        Self {
+            has_colours: std::io::stdout().is_terminal() && !is_off,
+            columns: size.map(|(width, _)| width.0.into()),
         }
     }
 
@@ -34,39 +37,47 @@ impl Tone {
     }
 
     fn painted(self, text: &str, code: &str) -> String {
-        match self {
-            Self::Colour => format!("\x1b[{code}m{text}\x1b[0m"),
-            Self::Plain => text.to_owned(),
+        if self.has_colours {
+            format!("\x1b[{code}m{text}\x1b[0m")
+        } else {
+            text.to_owned()
         }
     }
-}
 
-const COLUMNS: usize = 100;
+    /// Breaks prose between words on a terminal. Indented lines are commands, and stay whole.
+    pub(super) fn fitted(self, text: &str) -> String {
+        let lines = text.split('\n').map(|line| match self.columns {
+            Some(_) if !line.starts_with(' ') => self.wrapped(line, 0),
+            Some(_) | None => line.to_owned(),
+        });
+        lines.collect::<Vec<_>>().join("\n")
+    }
 
-/// Breaks a text whose first line begins at this column; the others begin there, too. Commands,
-/// which stand between backticks, stay whole: they are pasted.
-pub(super) fn wrapped(text: &str, indent: usize) -> String {
-    let mut out = String::new();
-    for (number, line) in text.split('\n').enumerate() {
-        if number > 0 {
-            // A String takes everything.
-            let _ = write!(out, "\n{:indent$}", "");
-        }
-        let mut column = indent;
-        for (position, word) in words(line).into_iter().enumerate() {
-            let length = word.chars().count();
-            if position > 0 && column + 1 + length > COLUMNS {
+    /// Breaks a text whose first line begins at this column; the others begin there, too.
+    /// Commands, which stand between backticks, stay whole: they are pasted.
+    pub(super) fn wrapped(self, text: &str, indent: usize) -> String {
+        let mut out = String::new();
+        for (number, line) in text.split('\n').enumerate() {
+            if number > 0 {
+                // A String takes everything.
                 let _ = write!(out, "\n{:indent$}", "");
-                column = indent;
-            } else if position > 0 {
-                out.push(' ');
-                column += 1;
             }
-            out.push_str(word);
-            column += length;
+            let mut column = indent;
+            for (position, word) in words(line).into_iter().enumerate() {
+                let length = word.chars().count();
+                if position > 0 && column + 1 + length > self.columns.unwrap_or(COLUMNS) {
+                    let _ = write!(out, "\n{:indent$}", "");
+                    column = indent;
+                } else if position > 0 {
+                    out.push(' ');
+                    column += 1;
+                }
+                out.push_str(word);
+                column += length;
+            }
         }
+        out
     }
-    out
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -88,6 +99,7 @@ mod tests {
 
     #[test]
     fn lines_are_broken_between_words() {
+        let wrapped = |text: &str, indent| Screen::default().wrapped(text, indent);
         let word = "0123456789".repeat(5);
         let text = format!("{word} a {word} b\nc");
         assert_eq!(wrapped(&text, 2), format!("{word} a\n  {word} b\n  c"));
@@ -97,7 +109,12 @@ mod tests {
             wrapped(&format!("a {command}"), 2),
             format!("a\n  {command}")
         );
-        assert_eq!(Tone::Plain.bad("x"), "x");
-        assert_eq!(Tone::Colour.good("x"), "\x1b[1;32mx\x1b[0m");
+        assert_eq!(Screen::default().bad("x"), "x");
+        let terminal = Screen {
+            has_colours: true,
+            columns: Some(5),
+        };
+        assert_eq!(terminal.fitted("abc def\n  ab cd"), "abc\ndef\n  ab cd");
+        assert_eq!(terminal.good("x"), "\x1b[1;32mx\x1b[0m");
     }
 }

@@ -75,14 +75,17 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-pub(super) fn completions(args: &Completions) -> Exit {
+pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
+    // The library panics if it cannot write.
+    let mut script = Vec::new();
     clap_complete::generate(
         args.shell,
         &mut super::command(),
         "etcd-syncer",
-        &mut io::stdout(),
+        &mut script,
     );
-    Exit::Ok
+    report::unless_closed(io::stdout().write_all(&script))?;
+    Ok(Exit::Ok)
 }
 
 pub(super) fn man_pages(args: &ManPages) -> Result<Exit, Fatal> {

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Error;
-use super::login::{self, PRIMARY_PASSWORD, STANDBY_PASSWORD};
+use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::protection::Protection;
-use super::url;
-use super::values::{REQUIRED, duration, min_version, required_list};
+use super::units::timeout;
+use super::url::{self, Urls};
+use super::values::{REQUIRED, min_version, required_list};
 use crate::client::{Cluster, Options, Role};
 use crate::etcd::commands::Reached;
-use crate::etcd::secret::{Credentials, Secret};
+use crate::etcd::secret::Credentials;
 use crate::etcd::session::Session;
 use crate::exit::Fatal;
 use crate::pipeline::plan::auth::Access;
@@ -31,7 +32,7 @@ pub struct StandbyArgs {
         value_parser = url::CLIENT,
         value_name = "URL,.."
     )]
-    standby_endpoints: Vec<Option<String>>,
+    standby_endpoints: Vec<Urls>,
 
     /// CAs that sign the certificates of the standby.
     #[arg(long, env = "ETCD_SYNCER_STANDBY_CACERT", value_name = "FILE")]
@@ -69,7 +70,7 @@ pub struct StandbyArgs {
         long,
         env = "ETCD_SYNCER_STANDBY_TIMEOUT",
         default_value = "5s",
-        value_parser = duration,
+        value_parser = timeout,
         value_name = "TIME"
     )]
     standby_timeout: Duration,
@@ -105,7 +106,7 @@ pub struct PrimaryArgs {
         value_parser = url::CLIENT,
         value_name = "URL,.."
     )]
-    primary_endpoints: Vec<Option<String>>,
+    primary_endpoints: Vec<Urls>,
 
     /// CAs that sign the certificates at the primary's client URLs.
     #[arg(long, env = "ETCD_SYNCER_PRIMARY_CACERT", value_name = "FILE")]
@@ -256,7 +257,7 @@ struct Parts {
     server_name: Option<String>,
     user: Option<String>,
     password_file: Option<PathBuf>,
-    password: Option<Secret>,
+    password: Option<Password>,
     timeout: Duration,
 }
 
@@ -297,15 +298,16 @@ impl Parts {
         let certified = tls.as_ref().and_then(Tls::common_name);
         let (user, access) = login::user(self.user, self.password.is_some(), certified)?;
         reached.user = self.password.is_some().then(|| user.clone());
+        let former = self.password.as_ref().and_then(|it| it.with_bom.clone());
         let credentials = self.password.map(|password| Credentials {
             name: user.clone(),
-            password,
+            password: password.secret,
         });
         Ok(Client {
             endpoints,
             user,
             access,
-            session: Session::new(credentials).over(tls),
+            session: Session::new(credentials).or_password(former).over(tls),
             timeout: self.timeout,
             reached,
         })

@@ -11,6 +11,8 @@ pub enum Error {
     /// An option that has no default was not given.
     #[error("--{0} is missing: give it as a flag, as {1} in the environment, or in --config")]
     Missing(&'static str, String),
+    #[error("the variable {name} is no option: did you mean {meant}? If not, unset it")]
+    Misspelt { name: String, meant: String },
     /// An option has a value that cannot be used.
     #[error("--{option} {value:?}: {why}")]
     Value {

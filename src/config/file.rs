@@ -4,23 +4,35 @@
 //! values are read as those of flags are. A password may stand in the file by mistake, so no error
 //! repeats what it read there.
 
+use std::any::TypeId;
 use std::cell::Cell;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::builder::Resettable;
-use clap::error::ContextKind;
-use clap::{Arg, Command};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::Spanned;
 
-use super::Error;
+use super::spelling::nearest;
 use super::values::is_left_out;
+use super::{Error, Urls, encoding};
 use crate::tls::shown_path as shown;
 
-/// What a file says: names of options, and the texts that follow each. Options that it sets to
-/// nothing are left out.
+/// The options of a file; by default there is none.
+#[derive(Debug, Default)]
+pub struct File {
+    path: PathBuf,
+    entries: Vec<Entry>,
+}
+
 #[derive(Debug)]
-pub struct File(Vec<(String, Vec<String>)>);
+struct Entry {
+    name: String,
+    line: u64,
+    /// Empty for an option that is set to nothing, as templates leave them. It keeps its default.
+    values: Vec<String>,
+}
 
 impl File {
     /// Reads a file.
@@ -28,134 +40,186 @@ impl File {
     /// # Errors
     /// [`Error::Read`] and [`Error::Parse`], for a key too that no option of `known` has.
     pub fn read(path: &Path, known: &Command) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|source| Error::Read {
+        let bytes = std::fs::read(path).map_err(|source| Error::Read {
             place: shown(path),
             source,
         })?;
-        let unknown = Cell::new(None);
-        let read = serde_saphyr::with_deserializer_from_str(&text, |yaml| {
-            yaml.deserialize_map(Known {
-                options: known,
-                unknown: &unknown,
-            })
+        let text = encoding::decode(&bytes).map_err(|error| error.to_string());
+        let path = path.to_owned();
+        match text.and_then(|text| parse(&text, known)) {
+            Ok(entries) => Ok(Self { path, entries }),
+            Err(why) => Err(Error::Parse { path, why }),
+        }
+    }
+
+    /// Without the options that `command` lacks, or that flags and variables override.
+    #[must_use]
+    pub fn in_effect(mut self, command: &Command, given: &ArgMatches) -> Self {
+        self.entries.retain(|entry| {
+            let option = option(command, &entry.name);
+            let source = option.map(|option| given.value_source(option.get_id().as_str()));
+            matches!(source, Some(None | Some(ValueSource::DefaultValue)))
         });
-        read.map(Self).map_err(|error| {
-            let line = error.location().map(|location| location.line());
-            let line = line
-                .map(|line| format!("line {line}: "))
-                .unwrap_or_default();
-            let why = unknown.take().unwrap_or_else(|| EXPECTED.to_owned());
-            Error::Parse {
-                path: path.to_owned(),
-                why: line + &why,
-            }
+        self
+    }
+
+    /// The command with these defaults, as far as it has the options.
+    #[must_use]
+    pub fn applied_to(&self, command: Command) -> Command {
+        command.mut_args(|option| match self.entry(&option) {
+            Some(entry) => option.default_values(entry.values.clone()),
+            None => option,
         })
     }
 
-    /// The command with these defaults, as far as it has the options. One that no variable sets
-    /// either is another option by the same name, such as `replay --data-dir`.
+    fn entry(&self, option: &Arg) -> Option<&Entry> {
+        let mut entries = self.entries.iter();
+        entries.find(|entry| is_named(option, &entry.name) && !entry.values.is_empty())
+    }
+
+    /// The file and the line that give an option its value.
+    pub(super) fn place_of(&self, option: &Arg) -> Option<(&Path, u64)> {
+        self.entry(option).map(|entry| (&*self.path, entry.line))
+    }
+
+    /// An error message, followed by the line of the first option that it names.
     #[must_use]
-    pub fn applied_to(self, command: Command) -> Command {
-        self.0.into_iter().fold(command, |command, (name, values)| {
-            let option = option(&command, &name).filter(|option| option.get_env().is_some());
-            match option.map(|option| option.get_id().clone()) {
-                Some(id) => command.mut_arg(id, |option| {
-                    let values = presentable(&option, values);
-                    option.default_values(values)
-                }),
-                None => command,
-            }
-        })
+    pub fn locate(&self, message: &str) -> String {
+        let mut words = message.split(|c: char| !c.is_ascii_lowercase() && c != '-');
+        let named = words.find_map(|word| word.strip_prefix("--"));
+        let mut entries = self.entries.iter();
+        let Some(Entry { name, line, values }) = entries.find(|it| named == Some(&it.name)) else {
+            return message.to_owned();
+        };
+        let state = if values.is_empty() {
+            "has no value"
+        } else {
+            "is set here"
+        };
+        format!(
+            "{message}\n  {}: line {line}: {name} {state}",
+            self.path.display()
+        )
     }
 }
 
-/// What is right, whatever is wrong.
-const EXPECTED: &str = "expected a line as `name-of-option: value`, where the value is a text with \
-                        commas, or a list of texts";
-
-/// In the place of a value that is wrong and would be repeated. No option takes it either.
-const HIDDEN: &str = "(not shown)";
-
-/// The values, unless the message about them would have more than a number in it.
-fn presentable(option: &Arg, values: Vec<String>) -> Vec<String> {
-    let is_number = |text: &String| text.bytes().all(|byte| byte.is_ascii_digit());
-    if values.iter().all(is_number) {
-        return values;
-    }
-    let option = option.clone().required(false).env(Resettable::Reset);
-    let alone = Command::new("").no_binary_name(true);
-    let alone = alone.arg(option.default_values(values.clone()));
-    match alone.try_get_matches_from([""; 0]) {
-        Err(error) if error.get(ContextKind::InvalidValue).is_some() => vec![HIDDEN.to_owned()],
-        Ok(_) | Err(_) => values,
-    }
+/// An option without a variable is another one by the same name, such as `replay --data-dir`.
+fn is_named(option: &Arg, name: &str) -> bool {
+    option.get_long() == Some(name) && option.get_env().is_some()
 }
 
 fn option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     let mut options = command.get_arguments();
-    options.find(|option| option.get_long() == Some(name))
+    options.find(|option| is_named(option, name))
 }
 
-/// Options that there are.
-#[derive(Clone, Copy)]
-struct Known<'a> {
+fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String> {
+    let refusal = &Cell::new(None);
+    let read = serde_saphyr::with_deserializer_from_str(text, |yaml| {
+        yaml.deserialize_map(Entries { options, refusal })
+    });
+    read.map_err(|error| {
+        let at = error.location().map_or(1, |location| location.line());
+        let (number, why) = refusal
+            .take()
+            .or_else(|| Some((at, repetition(&error)?)))
+            .unwrap_or_else(|| {
+                // The parser blames a tab on the value in the line before it.
+                let mut near = (1..)
+                    .zip(text.lines())
+                    .filter(|(number, _)| (at..=at + 1).contains(number));
+                let found = near.find_map(|(number, line)| Some((number, typing_error(line)?)));
+                let (number, why) = found.unwrap_or((at, EXPECTED));
+                (number, why.to_owned())
+            });
+        format!("line {number}: {why}")
+    })
+}
+
+/// In place of the parser's own message, which would quote the file.
+const EXPECTED: &str = "expected a line as `name-of-option: value`, not indented and with a blank \
+                        after the colon, where the value is a text with commas, or a list of texts";
+const TYPE_AGAIN: &str = "it has a no-break space or an invisible character: type the line again";
+
+fn repetition(error: &serde_saphyr::Error) -> Option<String> {
+    use serde_saphyr::Error::{DuplicateMappingKey, MultipleDocuments};
+    let error = error.without_snippet();
+    // The name is that of an option, or its first use would have been refused.
+    if let DuplicateMappingKey { key, .. } = error {
+        return Some(format!("{} is given twice: remove one", key.as_ref()?));
+    }
+    matches!(error, MultipleDocuments { .. })
+        .then(|| "a second YAML document begins: remove the `---` before it".to_owned())
+}
+
+/// The cause of a syntax error, where it is hard to see.
+fn typing_error(line: &str) -> Option<&'static str> {
+    if line.trim_start_matches(' ').starts_with('\t') {
+        Some("it is indented with a tab: YAML needs spaces")
+    } else if line.contains(INVISIBLE) {
+        Some(TYPE_AGAIN)
+    } else if line.starts_with('`') {
+        Some("it is the fence of a Markdown code block: remove it")
+    } else if line.contains(" [") && line.contains("]:") {
+        Some("YAML takes a value that begins with [ for a list: put it in quotes")
+    } else {
+        None
+    }
+}
+
+/// Characters that come with text from web pages and word processors.
+const INVISIBLE: [char; 4] = ['\u{a0}', '\u{202f}', '\u{200b}', '\u{feff}'];
+const CURLY_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}'];
+
+struct Entries<'a> {
     options: &'a Command,
-    /// What is to be said of a name that none of them has.
-    unknown: &'a Cell<Option<String>>,
+    /// The line and the reason, if the YAML is sound and an entry is not.
+    refusal: &'a Cell<Option<(u64, String)>>,
 }
 
-impl<'de> Visitor<'de> for Known<'_> {
-    type Value = Vec<(String, Vec<String>)>;
+impl<'de> Visitor<'de> for Entries<'_> {
+    type Value = Vec<Entry>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("options with their values")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut said = Vec::new();
-        while let Some(option) = map.next_key_seed(Name(self))? {
-            let name = option.get_long().unwrap_or_default().to_owned();
-            let values = map.next_value_seed(Values(option))?;
-            if !values.iter().all(|value| is_left_out(option, value)) {
-                said.push((name, values));
+        let mut entries = Vec::new();
+        while let Some(key) = map.next_key::<Spanned<String>>()? {
+            let (name, line) = (key.value, key.referenced.line());
+            let refuse = |why| {
+                self.refusal.set(Some((line, why)));
+                de::Error::custom("refused")
+            };
+            let Some(option) = option(self.options, &name) else {
+                return Err(refuse(no_option(self.options, &name)));
+            };
+            let mut values = map.next_value_seed(Values(option))?;
+            if values.iter().any(|value| value.starts_with(CURLY_QUOTES)) {
+                return Err(refuse(format!(
+                    "{name} has curly quotes: use straight ones"
+                )));
             }
+            if values.iter().all(|value| is_left_out(option, value)) {
+                values.clear();
+            }
+            entries.push(Entry { name, line, values });
         }
-        Ok(said)
+        Ok(entries)
     }
 }
 
-/// The name of an option.
-struct Name<'a>(Known<'a>);
-
-impl<'a, 'de> DeserializeSeed<'de> for Name<'a> {
-    type Value = &'a Arg;
-
-    fn deserialize<D: Deserializer<'de>>(self, yaml: D) -> Result<&'a Arg, D::Error> {
-        yaml.deserialize_str(self)
-    }
-}
-
-impl<'a> Visitor<'_> for Name<'a> {
-    type Value = &'a Arg;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the name of an option")
-    }
-
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<&'a Arg, E> {
-        let Known { options, unknown } = self.0;
-        option(options, name).ok_or_else(|| {
-            unknown.set(Some(no_option(options, name)));
-            E::custom("no option")
-        })
-    }
-}
-
-/// A name is repeated if it begins as one of ours: what else stands there may be a password.
+/// A name is repeated only if it resembles one of ours: anything else may be a password.
 fn no_option(options: &Command, name: &str) -> String {
-    let first = |name: &str| name.split('-').next().map(str::to_owned);
-    let mut ours = options.get_arguments().filter_map(Arg::get_long);
-    let is_like_ours = ours.any(|option| first(option) == first(name))
+    if name.contains(INVISIBLE) {
+        return TYPE_AGAIN.to_owned();
+    }
+    let ours = || options.get_arguments().filter_map(Arg::get_long);
+    if let Some(meant) = nearest(name, ours()) {
+        return format!("there is no option {name}: did you mean {meant}?");
+    }
+    let is_like_ours = ours().any(|option| option.split('-').next() == name.split('-').next())
         && name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     if is_like_ours {
         format!("there is no option {name}")
@@ -198,7 +262,7 @@ impl<'de> Visitor<'de> for Values<'_> {
 
     fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {
         if self.0.get_value_delimiter().is_none() {
-            return Ok(vec![text.to_owned()]);
+            return Ok(vec![text.trim_matches(INVISIBLE).to_owned()]);
         }
         Ok(text.split(',').map(|part| part.trim().to_owned()).collect())
     }
@@ -206,8 +270,13 @@ impl<'de> Visitor<'de> for Values<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
         let mut texts = Vec::new();
         while let Some(text) = seq.next_element::<String>()? {
-            // A comma in one element is part of it, which only prefixes can have.
-            texts.push(text.replace(',', "\\x2c"));
+            // A comma in one element is part of it, unless the elements are URLs.
+            let is_url = self.0.get_value_parser().type_id() == TypeId::of::<Urls>();
+            texts.push(if is_url {
+                text
+            } else {
+                text.replace(',', "\\x2c")
+            });
         }
         Ok(texts)
     }

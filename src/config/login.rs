@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Error;
+use super::{Error, encoding};
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::Access;
 
@@ -13,7 +13,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// Where the password of a user of ours may be.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
-    variable: &'static str,
+    pub(super) variable: &'static str,
     /// The option that names a file.
     option: &'static str,
 }
@@ -26,6 +26,15 @@ pub(super) const PRIMARY_PASSWORD: Place = Place {
     variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
     option: "--primary-password-file",
 };
+
+const BOM: &str = "\u{feff}";
+
+pub(super) struct Password {
+    pub(super) secret: Secret,
+    /// Set if it began with a byte-order mark. Earlier releases took the mark for a part of the
+    /// password, and may have created our user with it.
+    pub(super) with_bom: Option<Secret>,
+}
 
 /// The default name of our user.
 const USER: &str = "etcd-syncer";
@@ -52,14 +61,14 @@ pub(super) fn user(
 }
 
 /// The password in a file, or else in a variable of the environment.
-pub(super) fn password(file: Option<PathBuf>, place: Place) -> Result<Option<Secret>, Error> {
+pub(super) fn password(file: Option<PathBuf>, place: Place) -> Result<Option<Password>, Error> {
     match file {
         Some(path) => from_file(&path, place.option).map(Some),
         None => from_environment(place.variable),
     }
 }
 
-fn from_environment(variable: &'static str) -> Result<Option<Secret>, Error> {
+fn from_environment(variable: &'static str) -> Result<Option<Password>, Error> {
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };
@@ -70,11 +79,11 @@ fn from_environment(variable: &'static str) -> Result<Option<Secret>, Error> {
     if text.is_empty() {
         return Ok(None);
     }
-    checked(text.into_bytes(), variable).map(Some)
+    checked(&text, text.starts_with(BOM), variable).map(Some)
 }
 
 /// The first line of a file, which is all of it.
-fn from_file(path: &Path, option: &str) -> Result<Secret, Error> {
+fn from_file(path: &Path, option: &str) -> Result<Password, Error> {
     let read = std::fs::read(path);
     // What is no file may be the password itself.
     if !path.exists()
@@ -88,29 +97,29 @@ fn from_file(path: &Path, option: &str) -> Result<Secret, Error> {
         });
     }
     let place = path.display().to_string();
-    let mut bytes = read.map_err(|error| Error::Password {
+    let unreadable = |why: String| Error::Password {
         place: place.clone(),
-        why: error.to_string(),
-    })?;
-    for end in [b'\n', b'\r'] {
-        if bytes.last() == Some(&end) {
-            bytes.pop();
-        }
-    }
-    checked(bytes, &place)
+        why,
+    };
+    let bytes = read.map_err(|error| unreadable(error.to_string()))?;
+    let text = encoding::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let has_bom = bytes.starts_with(BOM.as_bytes());
+    checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)
 }
 
-fn checked(bytes: Vec<u8>, place: &str) -> Result<Secret, Error> {
-    let why = if bytes.is_empty() {
+fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, Error> {
+    let text = text.trim_start_matches(BOM);
+    let why = if text.is_empty() {
         "it is empty"
-    } else if bytes.len() > PASSWORD_BYTES_MAX {
+    } else if text.len() > PASSWORD_BYTES_MAX {
         "it is longer than 72 bytes, which etcd does not take"
-    } else if std::str::from_utf8(&bytes).is_err() {
-        "it is not UTF-8"
-    } else if bytes.iter().any(u8::is_ascii_control) {
+    } else if text.contains(|c: char| c.is_ascii_control()) {
         "it holds more than one line, or a control character"
     } else {
-        return Ok(Secret::new(bytes));
+        return Ok(Password {
+            secret: Secret::new(text.to_owned()),
+            with_bom: has_bom.then(|| Secret::new(format!("{BOM}{text}"))),
+        });
     };
     Err(Error::Password {
         place: place.to_owned(),

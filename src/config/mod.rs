@@ -5,24 +5,31 @@
 //! are read. Nothing after that checks again.
 
 mod clients;
+mod effective;
+mod encoding;
 mod error;
 mod file;
 mod login;
 mod peers;
 mod protection;
 mod retired;
+mod spelling;
 mod stream;
+mod units;
 mod url;
 mod values;
 
 pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
+pub use effective::{Setting, Source, settings};
 pub use error::Error;
 pub use file::File;
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
+pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
-pub use url::{ADVERTISED as advertised_url, STATUS as STATUS_URL};
-pub use values::is_left_out;
+pub use units::{period, size};
+pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};
+pub use values::{is_left_out, lenient};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -35,7 +42,8 @@ use crate::replica;
 use crate::replica::standby::Etcd;
 use crate::tls::{Link, Tls};
 use protection::Protection;
-use values::{at_least, choice, lock_ttl};
+use units::lock_ttl;
+use values::choice;
 
 /// Options of `run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -107,7 +115,7 @@ struct ProcessArgs {
         env = "ETCD_SYNCER_RECEIVE_BYTES_MAX",
         help_heading = "Limits",
         default_value_t = 256 << 20,
-        value_parser = at_least(RECEIVE_BYTES_MIN),
+        value_parser = size(RECEIVE_BYTES_MIN),
         value_name = "BYTES"
     )]
     receive_bytes_max: usize,
@@ -118,7 +126,7 @@ struct ProcessArgs {
         env = "ETCD_SYNCER_SNAPSHOT_BYTES_MAX",
         help_heading = "Limits",
         default_value_t = 64 << 30,
-        value_parser = at_least(1_u64),
+        value_parser = size(1_u64),
         value_name = "BYTES"
     )]
     snapshot_bytes_max: u64,
@@ -129,7 +137,7 @@ struct ProcessArgs {
         long,
         env = "ETCD_SYNCER_CHECK_EVERY",
         default_value = "1h",
-        value_parser = humantime::parse_duration,
+        value_parser = period,
         value_name = "TIME"
     )]
     check_every: Duration,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::Error;
 use super::protection::Protection;
-use super::url;
+use super::url::{self, Urls};
 use super::values::{Listen, REQUIRED, listed, required, required_list};
 use crate::tls::{Link, MinVersion, Settings, Target, Tls};
 
@@ -21,7 +21,7 @@ pub struct PeerArgs {
         value_parser = url::PEER,
         value_name = "URL,.."
     )]
-    primary_peer_urls: Vec<Option<String>>,
+    primary_peer_urls: Vec<Urls>,
 
     /// URL to serve the primary's members on, such as https://0.0.0.0:2390.
     #[arg(
@@ -94,7 +94,7 @@ pub struct Peers {
     pub listen: SocketAddr,
     /// Whether we serve members with TLS.
     pub listens_with_tls: bool,
-    /// The peer URL by which we are found in the primary's membership, as it was written.
+    /// The peer URL by which we are found in the primary's membership, in canonical form.
     pub advertise: String,
     /// None if no URL begins with `https://`.
     pub tls: Option<Tls>,

@@ -18,7 +18,7 @@ pub struct Retired {
 /// An option that is removed from the program moves here, and stays.
 const ALL: &[Retired] = &[Retired {
     name: "standby-lease-ttl",
-    subcommands: &["run", "replay"],
+    subcommands: &["run", "replay", "config"],
     reason: "the standby has no leases until it is promoted",
 }];
 

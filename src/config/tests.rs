@@ -26,7 +26,7 @@ fn parse(command: Command, args: &[&str]) -> Result<Config, String> {
 }
 
 fn command() -> Command {
-    RunArgs::augment_args(Command::new("run"))
+    lenient(RunArgs::augment_args(Command::new("run")))
 }
 
 /// What is needed, and these; the last one of an option counts.

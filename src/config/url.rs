@@ -2,27 +2,33 @@
 //! split at commas: so only what cannot be one is repeated.
 
 use std::ffi::OsStr;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
 use super::values::Listen;
-use crate::tls::Target;
+use crate::etcd::url::canonical;
+use crate::tls::{Target, UrlError};
 
 /// Reads an option with this, and says itself what is wrong: clap would repeat the value.
 #[derive(Clone, Copy, Debug)]
 pub struct Url<T>(fn(&str) -> Result<T, String>);
 
-/// A URL of others in a list, as etcd writes it.
-pub(super) const PEER: Url<Option<String>> = Url(|text| listed(text, peer_url));
+/// The URLs between two commas: none, one, or several separated by blanks or lines.
+pub type Urls = Vec<String>;
+
+/// Peer URLs of the primary's members.
+pub(super) const PEER: Url<Urls> = Url(|text| listed(text, |url| with_port(url, PEER_PORT)));
 /// One under which others reach us.
 pub const ADVERTISED: Url<String> = Url(advertised_url);
+/// Those of other replicas.
+pub const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
 /// One to listen on.
 pub(super) const LISTEN: Url<Listen> = Url(listen_url);
-/// One of a client port in a list; as for etcdctl, HOST:PORT will do.
-pub(super) const CLIENT: Url<Option<String>> = Url(|text| listed(text, client_url));
+/// Client URLs; as for etcdctl, HOST:PORT will do.
+pub(super) const CLIENT: Url<Urls> = Url(|text| listed(text, client_url));
 /// IP:PORT to listen on.
 pub(super) const ADDRESS: Url<SocketAddr> = Url(socket_address);
 /// HOST:PORT of a status page.
@@ -62,22 +68,55 @@ fn plain(text: &str) -> Option<&str> {
     is_plain.then_some(text.trim())
 }
 
-/// As a text in a list: None for nothing between two commas.
-fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Option<String>, String> {
-    match text.trim() {
-        "" => Ok(None),
-        url => read(url).map(Some),
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+const OUR_PEER_PORT: u16 = 2390;
+
+fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, String> {
+    // Before the split: a password may have a blank.
+    if text.contains('@') {
+        return Err(UrlError::Login.to_string());
+    }
+    let urls = text.split(|c: char| c.is_whitespace() || c == ';');
+    urls.filter(|url| !url.is_empty()).map(read).collect()
+}
+
+/// The canonical form of a URL, which must name its port.
+fn with_port(url: &str, usual: u16) -> Result<String, String> {
+    let url = canonical(&bracketed(url.trim().trim_end_matches('/'), usual)?);
+    let target = Target::parse(&url).map_err(|why| why.to_string())?;
+    let authority = target.authority();
+    if authority.ends_with(']') || !authority.contains(':') {
+        return Err(format!(
+            "the URL needs a port: the usual one is :{usual} (write :{} if that is meant)",
+            target.port
+        ));
+    }
+    Ok(url)
+}
+
+/// Puts an IPv6 address in brackets. A Kubernetes manifest cannot: it has one template for both
+/// families, `https://$(NODE_ADDRESS):2390`.
+fn bracketed(url: &str, usual: u16) -> Result<String, String> {
+    let Some((scheme, authority)) = url.split_once("://") else {
+        return Ok(url.to_owned());
+    };
+    let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
+    // A small number is more likely the end of the address.
+    let is_port = |text: &str| text.parse::<u16>().is_ok_and(|port| port >= 1024);
+    match authority.rsplit_once(':') {
+        Some((host, port)) if is_ipv6(host) && is_port(port) => {
+            Ok(format!("{scheme}://[{host}]:{port}"))
+        }
+        _ if is_ipv6(authority) => Err(format!(
+            "write an IPv6 address in brackets, and a port after it: [fd00::1]:{usual}"
+        )),
+        _ => Ok(url.to_owned()),
     }
 }
 
-fn peer_url(url: &str) -> Result<String, String> {
-    let url = url.trim().trim_end_matches('/');
-    Target::parse(url).map_err(|why| why.to_string())?;
-    Ok(url.to_owned())
-}
-
 fn advertised_url(url: &str) -> Result<String, String> {
-    let url = peer_url(url)?;
+    let url = with_port(url, OUR_PEER_PORT)?;
     let host = Target::parse(&url).map_err(|why| why.to_string())?.host;
     let address: Option<IpAddr> = host.parse().ok();
     if address.is_some_and(|address| address.is_unspecified()) {
@@ -91,13 +130,14 @@ fn advertised_url(url: &str) -> Result<String, String> {
 
 /// The host must be an IP address, as in etcd.
 fn listen_url(url: &str) -> Result<Listen, String> {
-    let target = Target::parse(url).map_err(|why| why.to_string())?;
+    let url = with_port(url, OUR_PEER_PORT)?;
+    let target = Target::parse(&url).map_err(|why| why.to_string())?;
     let address = target.authority().replace("localhost:", "127.0.0.1:");
     let address = address.parse().map_err(|_| {
         "the host must be an IP address and the port a number: http://0.0.0.0:2390".to_owned()
     })?;
     Ok(Listen {
-        url: url.to_owned(),
+        url,
         address,
         is_tls: target.is_tls,
     })
@@ -105,14 +145,14 @@ fn listen_url(url: &str) -> Result<Listen, String> {
 
 fn client_url(text: &str) -> Result<String, String> {
     if text.contains("://") {
-        return peer_url(text);
+        return with_port(text, CLIENT_PORT);
     }
-    let url = peer_url(&format!("http://{text}"))?;
+    let url = with_port(&format!("http://{text}"), CLIENT_PORT)?;
     Ok(url.trim_start_matches("http://").to_owned())
 }
 
 fn socket_address(text: &str) -> Result<SocketAddr, String> {
-    let parsed = text.parse();
+    let parsed = text.trim().replace("localhost:", "127.0.0.1:").parse();
     parsed.map_err(|_| "write it as IP:PORT, such as 127.0.0.1:2391".to_owned())
 }
 

@@ -1,15 +1,15 @@
 //! Reads the text of single options.
 
+use std::any::TypeId;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::num::ParseIntError;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use clap::Arg;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, Command};
 
-use super::Error;
+use super::{Error, Urls};
 use crate::pipeline::scope::{self, Scope};
 use crate::tls::MinVersion;
 
@@ -35,10 +35,7 @@ pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
     Ok((!text.is_empty()).then(|| text.to_owned()))
 }
 
-pub(super) fn required_list(
-    option: &'static str,
-    given: Vec<Option<String>>,
-) -> Result<Vec<String>, Error> {
+pub(super) fn required_list(option: &'static str, given: Vec<Urls>) -> Result<Vec<String>, Error> {
     let given: Vec<String> = given.into_iter().flatten().collect();
     if given.is_empty() {
         Err(missing(option))
@@ -51,10 +48,12 @@ fn missing(option: &'static str) -> Error {
     Error::Missing(option, variable(option))
 }
 
+pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
+
 /// The name of an option in the environment.
 pub(super) fn variable(option: &str) -> String {
     let name = option.replace('-', "_").to_uppercase();
-    format!("ETCD_SYNCER_{name}")
+    format!("{VARIABLE_PREFIX}{name}")
 }
 
 /// An option that is set to nothing is as good as not given. Only of prefixes it is not: an empty
@@ -90,7 +89,9 @@ pub(super) fn choice<T: Copy + Send + Sync + 'static>(
 ) -> impl TypedValueParser<Value = T> {
     let known = words.iter().map(|(word, _)| *word);
     PossibleValuesParser::new(known).try_map(move |given| {
-        let found = words.iter().find(|(word, _)| *word == given);
+        let found = words
+            .iter()
+            .find(|(word, _)| word.eq_ignore_ascii_case(&given));
         found.map(|(_, value)| *value).ok_or("it is not known")
     })
 }
@@ -99,41 +100,38 @@ pub(super) fn min_version() -> impl TypedValueParser<Value = MinVersion> {
     choice(&[("TLS1.2", MinVersion::Tls12), ("TLS1.3", MinVersion::Tls13)])
 }
 
-pub(super) fn at_least<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clone
-where
-    N: TryFrom<u64> + PartialOrd + ToString + Copy,
-{
-    move |text| {
-        let value = number(text).map_err(|error| error.to_string())?;
-        let value = N::try_from(value).map_err(|_| "it is too large for this machine")?;
-        if value < least {
-            return Err(format!("it must be at least {}", least.to_string()));
+/// Lets all options of a command take what people type: `~/` in a path, `yes` or `True` for a
+/// switch, a choice in capitals.
+#[must_use]
+pub fn lenient(command: Command) -> Command {
+    let command = command.mut_args(|option| {
+        if option.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+            option.value_parser(PathBufValueParser::new().try_map(expand_home))
+        } else if option.get_env().is_some() && !option.get_action().takes_values() {
+            let option = option.num_args(0..=1).require_equals(true);
+            option.value_name("BOOL").value_parser(switch)
+        } else {
+            let has_choices = option.get_action().takes_values()
+                && option.get_value_parser().possible_values().is_some();
+            option.ignore_case(has_choices)
         }
-        Ok(value)
+    });
+    command.mut_subcommands(lenient)
+}
+
+fn switch(text: &str) -> Result<bool, &'static str> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err("write true or false"),
     }
 }
 
-/// A number as YAML has them, wherever it stands: 4096, 4_096, 0x1000, 0o10000 or 0b1000000000000.
-fn number(text: &str) -> Result<u64, ParseIntError> {
-    let text = text.trim().to_ascii_lowercase().replace('_', "");
-    let mut bases = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter();
-    let based = bases.find_map(|(prefix, base)| Some((text.strip_prefix(prefix)?, base)));
-    let (digits, base) = based.unwrap_or((&text, 10));
-    u64::from_str_radix(digits, base)
-}
-
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = humantime::parse_duration(text).map_err(|why| why.to_string())?;
-    if parsed.is_zero() {
-        return Err("it must be longer than nothing".to_owned());
-    }
-    Ok(parsed)
-}
-
-/// A lease of etcd counts seconds, and no cluster grants one of a single second.
-pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
-    match duration(text)?.as_secs() {
-        0 | 1 => Err("it must be at least 2s".to_owned()),
-        seconds => Ok(Duration::from_secs(seconds)),
-    }
+/// A shell expands `~` neither in a file nor after `--option=`.
+fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let Ok(rest) = path.strip_prefix("~") else {
+        return Ok(path);
+    };
+    let home = std::env::home_dir().ok_or("this user has no home folder: write the full path")?;
+    Ok(home.join(rest))
 }

@@ -18,15 +18,14 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// What it answers, as it is and read.
-pub(super) async fn fetch(args: &Args) -> Result<(Bytes, Page), Fatal> {
-    let address = &args.listen_status;
+pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), Fatal> {
     let failed = |why: String| {
         let message = format!(
             "no status from {address}: {why}; is etcd-syncer running with --listen-status {address}?"
         );
         Fatal::new(Exit::CannotTell, message)
     };
-    let body = tokio::time::timeout(PATIENCE, Box::pin(ask(args)))
+    let body = tokio::time::timeout(PATIENCE, Box::pin(ask(args, address)))
         .await
         .map_err(|_| failed(format!("nothing within {PATIENCE:?}")))?
         .map_err(|error| failed(format!("{error:#}")))?;
@@ -35,8 +34,7 @@ pub(super) async fn fetch(args: &Args) -> Result<(Bytes, Page), Fatal> {
     Ok((body, page))
 }
 
-async fn ask(args: &Args) -> anyhow::Result<Bytes> {
-    let address = args.listen_status.as_str();
+async fn ask(args: &Args, address: &str) -> anyhow::Result<Bytes> {
     let tls = match &args.cacert {
         Some(cacert) => Some(Tls::load(Settings {
             pair: args

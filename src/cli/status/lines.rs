@@ -5,26 +5,29 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
-use crate::cli::text::{Tone, wrapped};
-use crate::status::{EventPage, KeysPage, Page, SnapshotPage};
+use crate::cli::text::Screen;
+use crate::etcd::plural::counted;
+use crate::etcd::url::canonical;
+use crate::status::{CheckPage, EventPage, KeysPage, Page, SnapshotPage};
 
 const INDENT: usize = 12;
 const EVENTS: usize = 3;
 
 /// The lines of a page.
-pub(super) fn of(page: &Page, tone: Tone) -> String {
+pub(super) fn of(page: &Page, screen: Screen) -> String {
+    let line = |label, text: &str| line(screen, label, text);
     let mut lines = vec![
-        line("in sync", &in_sync(page, tone)),
+        line("in sync", &in_sync(page, screen)),
         line("stream", &phase(page)),
         line("at risk", &loss(page)),
         line("log", &headroom(page)),
         line("replicas", &replicas(page)),
         line("standby", &standby(page)),
-        line("check", &checked(page)),
+        line("check", &checked(page.check.as_ref())),
     ];
     lines.extend(alarms(page).iter().map(|alarm| {
-        let text = wrapped(alarm, INDENT);
-        format!("{}     {text}", tone.doubtful("WARNING"))
+        let text = screen.wrapped(alarm, INDENT);
+        format!("{}     {text}", screen.doubtful("WARNING"))
     }));
     for (number, event) in page.events.iter().take(EVENTS).enumerate() {
         let label = if number == 0 { "events" } else { "" };
@@ -33,15 +36,15 @@ pub(super) fn of(page: &Page, tone: Tone) -> String {
     lines.join("\n")
 }
 
-fn line(label: &str, text: &str) -> String {
-    format!("{label:INDENT$}{}", wrapped(text, INDENT))
+pub(super) fn line(screen: Screen, label: &str, text: &str) -> String {
+    format!("{label:INDENT$}{}", screen.wrapped(text, INDENT))
 }
 
-fn in_sync(page: &Page, tone: Tone) -> String {
+fn in_sync(page: &Page, screen: Screen) -> String {
     let text = page.sync_of_keys();
     match (text.strip_prefix("yes"), text.strip_prefix("no")) {
-        (Some(rest), _) => tone.good("yes") + rest,
-        (None, Some(rest)) => tone.bad("no") + rest,
+        (Some(rest), _) => screen.good("yes") + rest,
+        (None, Some(rest)) => screen.bad("no") + rest,
         (None, None) => text,
     }
 }
@@ -69,9 +72,9 @@ fn progress(snapshot: &SnapshotPage) -> String {
         )
     } else {
         format!(
-            "{} of {} keys",
+            "{} of {}",
             count(snapshot.keys_compared),
-            count(snapshot.keys)
+            counted(count(snapshot.keys), "key")
         )
     };
     let left = snapshot
@@ -95,8 +98,8 @@ fn loss(page: &Page) -> String {
         (Some(entries), seconds) => {
             let bytes = loss.bytes.map(|bytes| format!(", {}", HumanBytes(bytes)));
             format!(
-                "{} entries would be lost with the primary{}, written in the last {}",
-                HumanCount(entries),
+                "{} would be lost with the primary{}, written in the last {}",
+                counted(HumanCount(entries), "entry"),
                 bytes.unwrap_or_default(),
                 time(seconds.unwrap_or_default())
             )
@@ -119,13 +122,13 @@ fn headroom(page: &Page) -> String {
                 may need a snapshot"
             .to_owned();
     }
-    let entries = HumanCount(headroom.entries);
+    let entries = counted(HumanCount(headroom.entries), "entry");
     match headroom.seconds {
         Some(seconds) => format!(
-            "the primary's would wait {} for this process, or {entries} entries",
+            "the primary's would wait {} for this process, or {entries}",
             time(seconds)
         ),
-        None => format!("the primary's would wait {entries} entries for this process"),
+        None => format!("the primary's would wait {entries} for this process"),
     }
 }
 
@@ -133,7 +136,9 @@ fn headroom(page: &Page) -> String {
 fn replicas(page: &Page) -> String {
     let us = page.members.iter().find(|member| member.is_us);
     let others = us.map_or(&[][..], |us| us.peer_urls.as_slice());
-    let others = others.iter().filter(|url| **url != page.url);
+    let others = others
+        .iter()
+        .filter(|url| canonical(url) != canonical(&page.url));
     let others: Vec<&str> = others.map(String::as_str).collect();
     if page.phase == "waiting" {
         return match &page.not_ready {
@@ -182,36 +187,38 @@ fn standby(page: &Page) -> String {
             primary: Some(primary),
             standby: Some(standby),
         } => format!(
-            "{} keys in scope, {} on the primary",
-            HumanCount(standby),
+            "{} in scope, {} on the primary",
+            counted(HumanCount(standby), "key"),
             HumanCount(primary)
         ),
         KeysPage {
             standby: Some(standby),
             ..
-        } => format!("{} keys in scope", HumanCount(standby)),
-        KeysPage { standby: None, .. } => format!("{} keys of the primary", count(state.keys)),
+        } => format!("{} in scope", counted(HumanCount(standby), "key")),
+        KeysPage { standby: None, .. } => {
+            format!("{} of the primary", counted(count(state.keys), "key"))
+        }
     };
     format!(
-        "{cluster}: {keys}, {} leases, {revisions}",
-        count(state.leases)
+        "{cluster}: {keys}, {}, {revisions}",
+        counted(count(state.leases), "lease")
     )
 }
 
 /// Whether somebody else has changed the standby.
-fn checked(page: &Page) -> String {
-    let Some(check) = &page.check else {
+pub(super) fn checked(check: Option<&CheckPage>) -> String {
+    let Some(check) = check else {
         return "not finished yet".to_owned();
     };
-    let (ago, keys) = (time(check.seconds_ago), count(check.keys));
+    let (ago, keys) = (time(check.seconds_ago), counted(count(check.keys), "key"));
     match (check.differed, check.left) {
-        (0, _) => format!("{ago} ago: {keys} keys, all as they should be"),
+        (0, _) => format!("{ago} ago: {keys}, no difference"),
         (differed, 0) => {
-            format!("{ago} ago: {keys} keys, {differed} were changed by others, and mended")
+            format!("{ago} ago: {keys}, {differed} changed by others, and mended")
         }
-        (differed, left) => format!(
-            "{ago} ago: {keys} keys, {differed} were changed by others, and {left} still differ"
-        ),
+        (differed, left) => {
+            format!("{ago} ago: {keys}, {differed} changed by others, and {left} not mended")
+        }
     }
 }
 
@@ -253,7 +260,7 @@ fn alarms(page: &Page) -> Vec<String> {
     }
     for lost in &users.permissions_not_carried {
         alarms.push(format!(
-            "role {:?} lacks the permission for {:?} to {:?}",
+            "role {:?} lacks the permission for \"{}\" to \"{}\"",
             lost.role, lost.key, lost.range_end
         ));
     }
@@ -268,7 +275,7 @@ fn count(number: usize) -> String {
 }
 
 /// Seconds as a person says them.
-fn time(seconds: f64) -> String {
+pub(super) fn time(seconds: f64) -> String {
     let time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     if time < Duration::from_secs(2) {
         return format!("{seconds:.1} s");
@@ -298,7 +305,7 @@ mod tests {
                 times: 2,
             };
             page.events = vec![event; 5];
-            of(&page, Tone::Plain)
+            of(&page, Screen::default())
         };
         let text = page(Phase::Joining("x".to_owned()));
         assert_eq!(text.lines().count(), 10, "{text}");
@@ -309,6 +316,47 @@ mod tests {
             text.starts_with("in sync     no: halted: entry 7 is new\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_web_page_has_the_same_words() {
+        let web = concat!(
+            include_str!("../../status/web/verdict.js"),
+            include_str!("../../status/web/page.js"),
+            include_str!("../../status/web/page.html"),
+        );
+        let web = web.to_lowercase();
+        let mut page = Page::of(
+            &Board::new("test", String::new(), Vec::new()),
+            Instant::now(),
+        );
+        page.loss = crate::status::LossPage {
+            entries: Some(1),
+            ..Default::default()
+        };
+        page.check = Some(CheckPage {
+            keys: 1,
+            differed: 1,
+            left: 1,
+            seconds_ago: 0.0,
+        });
+        let text = of(&page, Screen::default());
+        assert!(
+            text.contains("1 entry would") && text.contains("1 key,"),
+            "{text}"
+        );
+        for label in ["in sync", "at risk", "log", "replicas", "standby", "check"] {
+            assert!(text.lines().any(|line| line.starts_with(label)), "{label}");
+            assert!(web.contains(&format!("\"{label}\"")), "{label}");
+        }
+        for words in [
+            "would be lost with the primary",
+            "the primary's would wait",
+            "changed by others",
+            "not mended",
+        ] {
+            assert!(text.contains(words) && web.contains(words), "{words}");
+        }
     }
 
     #[test]

@@ -2,21 +2,28 @@
 
 mod fetch;
 mod lines;
+mod overview;
+mod streams;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::report::unwritten;
-use super::text::Tone;
-use crate::config::{STATUS_ADDRESS, STATUS_URL};
+use clap::parser::ValueSource;
+
+use super::parse::Sources;
+use super::report::{unless_closed, unwritten};
+use super::text::Screen;
+use crate::config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs};
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
+use streams::Clusters;
 
 /// Options of `status`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Status address of the process to ask.
+    /// Status address of the process to ask. With --standby-endpoints, the writer of each stream
+    /// is also looked for at this port of its own host.
     #[arg(
         long,
         env = "ETCD_SYNCER_LISTEN_STATUS",
@@ -40,35 +47,60 @@ pub(super) struct Args {
     /// Print everything that there is to know, as JSON.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    standby: StandbyArgs,
+    #[command(flatten)]
+    primary: PrimaryArgs,
 }
 
 const REFRESH: Duration = Duration::from_secs(1);
 /// Moves to the upper left corner and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
-    let runtime = super::runtime()?;
-    let (mut out, tone) = (io::stdout(), Tone::of_stdout());
+pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
+    // The file and the environment of `run` name the standby too, and mean the local process.
+    let source = sources.matches.value_source("standby_endpoints");
+    let clusters = (source == Some(ValueSource::CommandLine)).then(|| Clusters::of(args));
+    let clusters = clusters
+        .transpose()
+        .map_err(|error| Fatal::new(Exit::Usage, error))?;
+    let (runtime, mut out) = (super::runtime()?, io::stdout());
     loop {
-        let answer = runtime.block_on(async { Box::pin(fetch::fetch(args)).await });
+        let answer = runtime.block_on(Box::pin(look(args, clusters.as_ref())));
         if !args.watch {
-            let (body, page) = answer?;
-            let text = if args.json {
-                String::from_utf8_lossy(&body).into_owned()
-            } else {
-                lines::of(&page, tone)
-            };
-            writeln!(out, "{text}").map_err(unwritten)?;
-            return Ok(exit(&page));
+            let (text, exit) = answer?;
+            unless_closed(writeln!(out, "{text}"))?;
+            return Ok(exit);
         }
-        let text = match answer {
-            Ok((_, page)) => lines::of(&page, tone),
-            Err(fatal) => fatal.to_string(),
-        };
+        let text = answer.map_or_else(|fatal| fatal.message, |(text, _)| text);
         let clear = if out.is_terminal() { CLEAR } else { "" };
-        writeln!(out, "{clear}{text}").map_err(unwritten)?;
+        let written = writeln!(out, "{clear}{text}");
+        if written.is_err() {
+            return unless_closed(written).map(|()| Exit::Ok);
+        }
         std::thread::sleep(REFRESH);
     }
+}
+
+/// The text to print, and the exit code.
+async fn look(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit), Fatal> {
+    let screen = Screen::of_stdout();
+    if let Some(clusters) = clusters {
+        let overview = Box::pin(clusters.overview(args)).await?;
+        let text = if args.json {
+            serde_json::to_string_pretty(&overview).map_err(|error| unwritten(error.into()))?
+        } else {
+            overview.lines(screen)
+        };
+        return Ok((text, overview.exit()));
+    }
+    let (body, page) = Box::pin(fetch::fetch(args, &args.listen_status)).await?;
+    let text = if args.json {
+        String::from_utf8_lossy(&body).into_owned()
+    } else {
+        lines::of(&page, screen)
+    };
+    Ok((text, exit(&page)))
 }
 
 /// Scripts are told whether the standby follows the primary.

@@ -8,6 +8,7 @@ use crate::cli::ask::is_confirmed;
 use crate::cli::report;
 use crate::client::aloud;
 use crate::config;
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::back::{Found, Options, Report, Surplus};
 use crate::switchover::steps::{Done, Steps};
@@ -88,17 +89,17 @@ fn describe(found: &Found, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "only there   nothing that the new primary lacks")?;
     }
     for (names, what) in [
-        (written, "keys written"),
-        (deleted, "keys deleted"),
-        (users, "users and roles changed"),
+        (written, "written key"),
+        (deleted, "deleted key"),
+        (users, "user or role change"),
     ] {
         if !names.is_empty() {
             let some: Vec<&str> = names.iter().take(SHOWN).map(String::as_str).collect();
             let more = if names.len() > SHOWN { ", .." } else { "" };
             writeln!(
                 out,
-                "only there   {} {what}: {}{more}",
-                names.len(),
+                "only there   {}: {}{more}",
+                counted(names.len(), what),
                 some.join(", ")
             )?;
         }
@@ -106,7 +107,8 @@ fn describe(found: &Found, out: &mut impl Write) -> io::Result<()> {
     if *expired > 0 {
         writeln!(
             out,
-            "             {expired} keys ran out there with their leases"
+            "             {} ran out there with a lease",
+            counted(expired, "key")
         )?;
     }
     if let Some(file) = &found.saved {

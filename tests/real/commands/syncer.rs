@@ -199,6 +199,21 @@ impl Scene<'_> {
         let seed = ("snapshot", "snapshot seed.db");
         let shown = self.run("etcd-syncer dump snapshot", &[seed]).await?;
         ensure!(shown.contains("key     a "), "{shown}");
+        let files = ("old.db new.db", "seed.db seed.db");
+        self.run("etcd-syncer dump diff old.db new.db", &[files])
+            .await?;
+        let shown = self.run("etcd-syncer config", &[]).await?;
+        ensure!(shown.contains("# etcd-syncer.yaml:1"), "{shown}");
+        let shown = self.run("etcd-syncer completions bash", &[]).await?;
+        ensure!(shown.contains("--standby-endpoints"), "{shown}");
+        self.run("etcd-syncer man-pages man1", &[]).await?;
+        ensure!(
+            self.operator
+                .terminal
+                .folder()
+                .join("man1/etcd-syncer-run.1")
+                .exists()
+        );
         Ok(())
     }
 

@@ -149,8 +149,8 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
             "a running member",
         ),
         (
-            vec![("advertise-peer-url", "http://127.0.0.1".to_owned())],
-            "needs a port",
+            vec![("advertise-peer-url", format!("{nobody}/raft"))],
+            "has no path",
         ),
         (
             vec![("advertise-peer-url", "http://no.invalid:2390".to_owned())],
@@ -166,8 +166,8 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
         ),
         (vec![("listen-peer-url", taken)], "free the address"),
         (
-            vec![("replica-peer-urls", "http://b".to_owned())],
-            "needs a port",
+            vec![("replica-peer-urls", "http://b:1/raft".to_owned())],
+            "has no path",
         ),
         (vec![("data-dir", file)], "is no folder"),
         (

@@ -5,11 +5,13 @@ mod certificates;
 mod ends;
 mod halts;
 mod joining;
+mod remedies;
 mod removed;
 mod said;
 mod secrets;
 mod standby;
 mod status;
+mod typed;
 mod usage;
 
 use std::path::Path;

@@ -141,7 +141,7 @@ async fn a_member_that_is_left_gives_what_the_standby_lacks() -> Result<()> {
     let args = [&["--yes", "--primary-endpoints", &urls], &login[..]].concat();
     let shown = command("promote", &standby, &[&args[..], &["--dry-run"]].concat()).await?;
     let said = String::from_utf8_lossy(&shown.stderr);
-    ensure!(said.contains("they are brought over first"), "{said}");
+    ensure!(said.contains("brought over first"), "{said}");
     let done = report("promote", &standby, &args).await?;
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
     ensure!(done["brought_over"].as_u64() > Some(200), "{done}");

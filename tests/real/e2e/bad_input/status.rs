@@ -3,8 +3,10 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{assert_says, pair, run, streaming};
-use crate::harness::{Syncer, free_port};
+use super::{SOON, assert_says, one_member, pair, run, streaming};
+use crate::harness::{
+    Syncer, Terminal, attach_pair, command, eventually, free_port, wait_same_keys_and_values,
+};
 
 #[tokio::test]
 async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
@@ -45,7 +47,120 @@ async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
         let keys = |value: &Value| value[field].as_object().map(|map| map.len());
         ensure!(keys(&shown) == keys(&page), "{field}: {shown} and {page}");
     }
+
+    let narrow = format!(
+        "stty cols 60 rows 24; NO_COLOR=1 etcd-syncer {} || true",
+        args.join(" ")
+    );
+    let shown = Terminal::new(standby.binaries()?)?.run(&narrow, "").await?;
+    ensure!(
+        shown.contains("at risk") && shown.lines().all(|line| line.len() <= 60),
+        "{shown}"
+    );
+
+    // As `| head` leaves it.
+    let watch = [&args[..], &["--watch"]].concat();
+    for args in [
+        &args[..],
+        &watch,
+        &["completions", "bash"],
+        &["version"],
+        &["-h"],
+    ] {
+        let (_, closed) = std::io::pipe()?;
+        let mut program = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        program
+            .args(args)
+            .stdout(closed)
+            .stderr(std::process::Stdio::piped());
+        let ending = program.kill_on_drop(true).spawn()?.wait_with_output();
+        let output = tokio::time::timeout(SOON, ending).await??;
+        ensure!(
+            output.stderr.is_empty() && output.status.code().is_some(),
+            "{args:?}: {output:?}"
+        );
+    }
     Ok(())
+}
+
+/// Waits until `status` ends with this code, and says all of these words.
+async fn assert_shows(args: &[&str], code: i32, words: &[&str]) -> Result<()> {
+    let (folder, args) = (tempfile::tempdir()?, [&["status"], args].concat());
+    let shows = eventually("status shows it", SOON, async || {
+        let output = run(folder.path(), &args, &[]).await?;
+        ensure!(output.status.code() == Some(code), "{output:?}");
+        let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+        assert_says(
+            &said.split_whitespace().collect::<Vec<_>>().join(" "),
+            words,
+        )
+    });
+    shows.await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_of_a_standby_shows_its_streams() -> Result<()> {
+    let primary = one_member().catch_up_entries(70_000);
+    let (mut primary, mut standby) = tokio::try_join!(primary.start(), one_member().start())?;
+    let theirs = format!("--primary-endpoints={}", primary.client_endpoints()[0]);
+    let ours = format!("--standby-endpoints={}", standby.client_endpoints()[0]);
+    let closed = format!("--listen-status=127.0.0.1:{}", free_port()?);
+    let far = [ours.as_str(), &closed, &theirs];
+    assert_shows(&far, 1, &["with 0 streams"]).await?;
+
+    let args = [&theirs, "--check-every=1s", "--lock-ttl=1m"];
+    let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
+    primary.client().await?.put("a", "", None).await?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    let wrote = format!("{} wrote last, and the lock is held", one.peer_url());
+    let waits = format!("{} waits", two.peer_url());
+    assert_shows(
+        &far,
+        2,
+        &[
+            "stream test in sync unknown",
+            "lag 0 revisions",
+            &wrote,
+            &waits,
+        ],
+    )
+    .await?;
+    let writer = format!("--listen-status={}", one.status_address());
+    let writes = format!("{} writes", one.peer_url());
+    let words = [
+        "in sync yes",
+        "lag 0 entries",
+        &writes,
+        "1 key, no difference",
+    ];
+    assert_shows(&[&ours, &writer], 0, &words).await?;
+    // The headroom counts from the primary's own flag.
+    assert_shows(&[&writer], 0, &["70,000 entries"]).await?;
+
+    for replica in [&mut two, &mut one] {
+        replica.terminate()?;
+        replica.wait_exit(SOON).await?;
+    }
+    primary.client().await?.put("b", "", None).await?;
+    let words = [
+        "no process holds the lock",
+        "lag 1 revision ",
+        "is not seen waiting",
+    ];
+    assert_shows(&far, 1, &words).await?;
+
+    primary.kill(0)?;
+    let promoted = command("promote", &standby, &["--yes"]).await?;
+    ensure!(promoted.status.success(), "{promoted:?}");
+    standby
+        .client()
+        .await?
+        .put("-etcd-syncer-meta-/test0/checkpoint", "x", None)
+        .await?;
+    assert_shows(&far, 1, &["2 streams", "was promoted", "does not decode"]).await?;
+    assert_shows(&[&ours, &closed, "--json"], 1, &["\"state\": \"promoted\""]).await?;
+    standby.kill(0)?;
+    assert_shows(&far, 2, &["onnection refused"]).await
 }
 
 #[tokio::test]

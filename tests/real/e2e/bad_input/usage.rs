@@ -72,7 +72,7 @@ async fn a_wrong_option_is_named_with_what_would_be_right() -> Result<()> {
         (
             "listen-peer-url",
             "http://0.0.0.0",
-            &["the port a number", "http://0.0.0.0:2390"],
+            &["needs a port", ":2390"],
         ),
         (
             "advertise-peer-url",
@@ -228,7 +228,7 @@ async fn a_wrong_file_is_named_with_the_place() -> Result<()> {
         ),
         (
             "batch-ops-max: many\n",
-            &["--batch-ops-max", "invalid digit"],
+            &["--batch-ops-max", "a whole number", "line 1"],
         ),
         (
             "primary-peer-urls: {a: b}\n",

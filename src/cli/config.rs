@@ -1,0 +1,78 @@
+//! `etcd-syncer config`.
+
+use std::io::{self, Write};
+
+use super::parse::Sources;
+use super::report;
+use crate::config::{self, RunArgs, Setting, Source};
+use crate::exit::{Exit, Fatal};
+
+/// Options of `config`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Print the settings as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(serde::Serialize)]
+struct Report {
+    settings: Vec<Setting>,
+    ignored_variables: Vec<String>,
+}
+
+/// Settings that `run` would refuse are printed too: they help to find the mistake.
+pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
+    let program = super::command();
+    let run = program.find_subcommand("run").cloned().unwrap_or_default();
+    let checked = args.run.check();
+    let report = Report {
+        settings: config::settings(&run, &sources.matches, &sources.file, checked.as_ref().ok()),
+        ignored_variables: config::unknown_variables(&program),
+    };
+    if args.json {
+        report::print_json(&report)?;
+    } else {
+        report::unless_closed(print(&report, &mut io::stdout()))?;
+    }
+    checked.map_err(|error| Fatal::new(Exit::Usage, error))?;
+    Ok(Exit::Ok)
+}
+
+/// YAML that `--config` reads.
+fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+    for Setting {
+        name,
+        value,
+        source,
+    } in &report.settings
+    {
+        let setting = match value {
+            Some(value) => format!("{name}: {}", scalar(value)),
+            None => format!("# {name}: (not shown)"),
+        };
+        let source = match source {
+            Source::Flag => "command line",
+            Source::Environment { variable } => variable,
+            Source::File { file, line } => &format!("{file}:{line}"),
+            Source::Default => "default",
+        };
+        writeln!(out, "{setting:<44} # {source}")?;
+    }
+    for variable in &report.ignored_variables {
+        writeln!(out, "# {variable} is no option, and is ignored")?;
+    }
+    Ok(())
+}
+
+/// In quotes where YAML would read anything but this text.
+fn scalar(text: &str) -> String {
+    let read = serde_saphyr::from_str::<serde_json::Value>(text);
+    match read {
+        Ok(serde_json::Value::String(same)) if same == text => same,
+        Ok(value) if value.is_boolean() || value.is_number() => text.to_owned(),
+        Ok(_) | Err(_) => serde_json::Value::from(text).to_string(),
+    }
+}

@@ -1,0 +1,151 @@
+//! The documents name only exit codes, files, options, variables and metrics that exist.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, Command};
+
+use super::help::EXIT_CODES;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+fn read(path: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
+}
+
+/// The files with this extension at and below these paths, with their texts.
+fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
+    let mut left: Vec<PathBuf> = paths.iter().map(|it| Path::new(ROOT).join(it)).collect();
+    let mut found = Vec::new();
+    while let Some(path) = left.pop() {
+        if path.is_dir() && !path.ends_with("node_modules") {
+            left.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push((path.clone(), read(path)));
+        }
+    }
+    assert!(!found.is_empty(), "{paths:?}");
+    found
+}
+
+/// The words in the operator's pages that begin with `prefix`.
+fn named(prefix: &str) -> BTreeSet<String> {
+    let pages = files(&["README.md", "deploy"], "md");
+    let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
+    let words = pages.iter().flat_map(|(_, text)| text.split(is_gap));
+    let words = words.filter(|word| word.starts_with(prefix) && !word.ends_with(['-', '_']));
+    let words: BTreeSet<String> = words.map(str::to_owned).collect();
+    assert!(!words.is_empty(), "{prefix}");
+    words
+}
+
+fn options(command: &Command) -> Vec<&Arg> {
+    let inner = command.get_subcommands().flat_map(options);
+    command.get_arguments().chain(inner).collect()
+}
+
+#[test]
+fn the_guide_and_the_help_list_every_exit_code() {
+    let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
+    let table = format!("| --- |\n{}\n", rows.concat());
+    assert!(read("deploy/guide/running.md").contains(&table), "{table}");
+    let source = read("src/exit.rs");
+    let arms = source.lines().filter_map(|line| line.split_once(" => "));
+    let codes: Vec<u8> = arms
+        .filter_map(|(_, code)| code.trim_end_matches(',').parse().ok())
+        .collect();
+    assert_eq!(codes, EXIT_CODES.map(|(code, _)| code));
+}
+
+#[test]
+fn links_lead_to_files_and_headings() {
+    let anchor = |heading: &str| {
+        let heading = heading
+            .trim_start_matches('#')
+            .trim()
+            .to_lowercase()
+            .replace(' ', "-");
+        heading.replace(|c: char| !c.is_alphanumeric() && c != '-', "")
+    };
+    for (page, text) in files(&["README.md", "deploy", "fixtures", "tests"], "md") {
+        let links = text
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() {
+                page.clone()
+            } else {
+                page.with_file_name(file)
+            };
+            let has_heading = || {
+                read(&target)
+                    .lines()
+                    .any(|line| line.starts_with('#') && anchor(line) == heading)
+            };
+            assert!(
+                target.exists() && (heading.is_empty() || has_heading()),
+                "{page:?}: {link}"
+            );
+        }
+    }
+}
+
+#[test]
+fn paths_in_pages_and_comments_exist() {
+    let pages = files(&["README.md", "deploy", "fixtures", "tests"], "md");
+    let folders = ["src/", "tests/", "deploy/", "fixtures/", "proto/"];
+    let mut missing = Vec::new();
+    for (file, text) in [pages, files(&["src", "tests"], "rs")].concat() {
+        // A capital or a star is a placeholder.
+        let is_plain = |c| matches!(c, 'a'..='z' | '0'..='9' | '/' | '.' | '_' | '-');
+        let paths = text.split('`').filter(|span| span.chars().all(is_plain));
+        let paths = paths.filter(|path| folders.iter().any(|folder| path.starts_with(folder)));
+        let paths = paths.filter(|path| !Path::new(ROOT).join(path).exists());
+        missing.extend(paths.map(|path| format!("{}: {path}", file.display())));
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Those of etcd and of other programs that begin with the same word as one of ours.
+const OTHER_OPTIONS: &str = "\
+    --advertise-client-urls --force-new-cluster --from-key --initial-advertise-peer-urls \
+    --initial-cluster-token --listen-client-urls --listen-peer-urls --max-learners \
+    --max-request-bytes --max-txn-ops --peer-auto-tls --peer-urls --snapshot-catchup-entries";
+
+#[test]
+fn options_and_variables_exist() {
+    let program = super::command();
+    let options = options(&program);
+    let ours: Vec<&str> = options.iter().filter_map(|it| it.get_long()).collect();
+    let mut unknown = named("--");
+    unknown.retain(|flag| {
+        let name = flag.trim_start_matches('-');
+        let is_like_ours = ours
+            .iter()
+            .any(|it| it.split('-').next() == name.split('-').next());
+        is_like_ours && !ours.contains(&name) && !OTHER_OPTIONS.split(' ').any(|it| it == flag)
+    });
+    assert!(unknown.is_empty(), "{unknown:?}");
+    for variable in named("ETCD_SYNCER_") {
+        let mut known = options.iter().filter_map(|option| option.get_env());
+        let is_password = read("src/config/login.rs").contains(&format!("\"{variable}\""));
+        assert!(
+            is_password || known.any(|it| *it == *variable),
+            "{variable}"
+        );
+    }
+}
+
+/// A test of `status::metrics` holds the tables of that page to the code.
+#[test]
+fn metrics_exist() {
+    let listed = read("deploy/guide/metrics.md");
+    for metric in named("etcd_syncer_") {
+        let is_listed = ["`", "{"]
+            .iter()
+            .any(|end| listed.contains(&format!("| `{metric}{end}")));
+        assert!(is_listed, "{metric}");
+    }
+}

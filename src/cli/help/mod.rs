@@ -1,0 +1,159 @@
+//! The two kinds of help: `-h` is one screen, and `--help` has everything.
+
+mod summaries;
+
+use clap::{Arg, ArgAction, Command};
+
+use super::PROCESS;
+use summaries::Summary;
+
+/// `deploy/guide/running.md` has the same table.
+pub(super) const EXIT_CODES: [(u8, &str); 17] = [
+    (
+        0,
+        "done, or stopped by SIGTERM or SIGINT with everything written",
+    ),
+    (1, "failed; not in sync; the comparison found a difference"),
+    (
+        2,
+        "cannot tell: no answer, or the data to compare cannot be read",
+    ),
+    (10, "the primary's URLs answer, but not as etcd peers"),
+    (
+        11,
+        "the URLs of the primary, or the standby, belong to different clusters",
+    ),
+    (12, "the advertised peer URL belongs to a voter"),
+    (13, "primary and standby are the same cluster"),
+    (
+        14,
+        "the standby has keys in scope that are not this stream's, or was promoted",
+    ),
+    (
+        15,
+        "the checkpoint is of another primary, scope or history, or unreadable",
+    ),
+    (
+        16,
+        "this version, or these files, cannot go on from the checkpoint",
+    ),
+    (17, "this member was removed from the primary"),
+    (
+        18,
+        "another process took the stream, or the standby was promoted meanwhile",
+    ),
+    (19, "the stream had halted before the process was stopped"),
+    (20, "an address to listen on is taken"),
+    (21, "a data directory is unusable, or in use"),
+    (22, "the standby refuses us"),
+    (64, "bad usage or configuration"),
+];
+
+/// The program with its full help.
+pub(super) fn added_to(program: Command) -> Command {
+    let codes = EXIT_CODES.map(|(code, meaning)| format!("{code:>4}  {meaning}"));
+    full(program).after_help(format!("Exit codes:\n{}", codes.join("\n")))
+}
+
+/// A command's own options come first, those that it shares with `run` next, and `--help` last.
+fn full(command: Command) -> Command {
+    let summary = Summary::of(&command);
+    let is_status = command.get_name() == "status";
+    let heading = command
+        .get_arguments()
+        .filter_map(Arg::get_help_heading)
+        .any(|heading| heading == PROCESS)
+        .then_some(PROCESS);
+    let help = Arg::new("help")
+        .short('h')
+        .long("help")
+        .action(ArgAction::Help)
+        .help("Print help, and with -h a summary")
+        .help_heading(heading);
+    command
+        .mut_args(|option| {
+            // `status` does not require the standby.
+            let is_own =
+                option.get_env().is_none() || is_status && option.get_id() == "standby_endpoints";
+            let option = if is_own {
+                option.help_heading(None)
+            } else {
+                option
+            };
+            // A variable may hold a password by mistake.
+            option.hide_env_values(true)
+        })
+        .after_help(format!("Example:\n  {}", summary.example))
+        .disable_help_flag(true)
+        .arg(help)
+        .mut_subcommands(full)
+}
+
+/// The same command line, with a help of one screen.
+pub(super) fn summarised(command: Command) -> Command {
+    let Summary {
+        about,
+        options,
+        example,
+        ..
+    } = Summary::of(&command);
+    let is_minor = ["completions", "man-pages"].contains(&command.get_name());
+    command
+        .mut_args(|option| {
+            let has_value = option.get_action().takes_values();
+            let mut listed = options.iter().enumerate();
+            match listed.find(|(_, (name, _))| option.get_long() == Some(name)) {
+                Some((place, (_, help))) => option
+                    .help(help)
+                    .help_heading(None)
+                    .display_order(place)
+                    .hide_env(true)
+                    .hide_default_value(has_value),
+                None if option.is_positional() => option,
+                None => option.hide(true),
+            }
+        })
+        .about(about)
+        .hide(is_minor)
+        .after_help(format!("Example:\n  {example}\nMore with --help."))
+        .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .disable_version_flag(true)
+        .disable_help_subcommand(true)
+        .mut_subcommands(summarised)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(command: &mut Command) {
+        let (name, summary) = (command.get_name().to_owned(), Summary::of(command));
+        assert_eq!(summary.command, name, "it has no summary");
+        let text = command.render_help().to_string();
+        assert!(text.lines().count() <= 24, "{text}");
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        assert!(text.contains(summary.example), "{text}");
+        for (option, _) in summary.options {
+            assert!(text.contains(&format!("  --{option}")), "{name} --{option}");
+        }
+        command.get_subcommands_mut().for_each(check);
+    }
+
+    #[test]
+    fn each_summary_is_one_screen_with_an_example() {
+        let mut program = summarised(crate::cli::command()).term_width(80);
+        program.build();
+        check(&mut program);
+    }
+
+    #[test]
+    fn own_options_come_first() {
+        for mut program in [crate::cli::command(), summarised(crate::cli::command())] {
+            let promote = program.find_subcommand_mut("promote").unwrap();
+            let text = promote.render_help().to_string();
+            let places =
+                ["--accept-loss", "--standby-endpoints <"].map(|it| text.find(it).unwrap());
+            assert!(places.is_sorted(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The texts of `-h`.
+
+use clap::Command;
+
+/// The name of an option, and half a line about it.
+type Brief = (&'static str, &'static str);
+
+pub(super) struct Summary {
+    pub(super) command: &'static str,
+    pub(super) about: &'static str,
+    /// The command's own options first.
+    pub(super) options: &'static [Brief],
+    pub(super) example: &'static str,
+}
+
+impl Summary {
+    pub(super) fn of(command: &Command) -> &'static Self {
+        let mut all = SUBCOMMANDS.iter();
+        let own = all.find(|summary| summary.command == command.get_name());
+        own.unwrap_or(&PROGRAM)
+    }
+}
+
+const DRY_RUN: Brief = ("dry-run", "Look, and change nothing");
+const YES: Brief = ("yes", "Do not ask");
+const ABORT: Brief = ("abort", "Take back an unfinished one");
+const JSON: Brief = ("json", "Print JSON");
+const PEERS: Brief = ("primary-peer-urls", "Peer URLs of the primary");
+const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
+const LISTEN: Brief = ("listen-peer-url", "Where to listen for its members");
+const ADVERTISE: Brief = ("advertise-peer-url", "Where its members reach this process");
+const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
+const STREAM: Brief = ("stream", "Name of the replication");
+
+const PROGRAM: Summary = Summary {
+    command: "etcd-syncer",
+    about: "Replicates an etcd cluster (the primary) into another one (the standby)",
+    options: &[],
+    example: "etcd-syncer attach --config=/etc/etcd-syncer.yaml --dry-run",
+};
+
+const SUBCOMMANDS: &[Summary] = &[
+    Summary {
+        command: "attach",
+        about: "Check both clusters, and add the learner to the primary",
+        options: &[
+            DRY_RUN,
+            YES,
+            ("replica-peer-urls", "Peer URLs of the other replicas"),
+            JSON,
+            PEERS,
+            PRIMARY,
+            LISTEN,
+            ADVERTISE,
+            STANDBY,
+        ],
+        example: "etcd-syncer attach --config=/etc/etcd-syncer.yaml --dry-run",
+    },
+    Summary {
+        command: "run",
+        about: "Follow the primary, and keep the standby equal to it",
+        options: &[
+            PEERS,
+            PRIMARY,
+            LISTEN,
+            ADVERTISE,
+            STANDBY,
+            STREAM,
+            ("include-prefix", "Replicate only these keys"),
+            ("data-dir", "Folder of this process"),
+            ("listen-status", "Address for status and metrics"),
+        ],
+        example: "etcd-syncer run --primary-peer-urls=http://10.0.0.1:2380 \\
+    --primary-endpoints=http://10.0.0.1:2379 \\
+    --listen-peer-url=http://0.0.0.0:2390 \\
+    --advertise-peer-url=http://10.0.0.9:2390 \\
+    --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "status",
+        about: "Show whether the standby is in sync",
+        options: &[
+            ("listen-status", "Status address of the process"),
+            ("watch", "Refresh every second"),
+            JSON,
+            ("standby-endpoints", "Show all streams of this standby"),
+            ("primary-endpoints", "Measure their lag at this primary"),
+        ],
+        example: "etcd-syncer status --watch",
+    },
+    Summary {
+        command: "config",
+        about: "Print the settings, and where each comes from",
+        options: &[JSON],
+        example: "etcd-syncer config --config=/etc/etcd-syncer.yaml",
+    },
+    Summary {
+        command: "detach",
+        about: "Remove the learner from the primary",
+        options: &[
+            DRY_RUN,
+            YES,
+            ("member", "Id of the learner"),
+            ("advertise-peer-url", "Or its peer URL"),
+            JSON,
+            PRIMARY,
+        ],
+        example: "etcd-syncer detach --primary-endpoints=http://10.0.0.1:2379 \\
+    --advertise-peer-url=http://10.0.0.9:2390",
+    },
+    Summary {
+        command: "replay",
+        about: "Fill a standby from disks, a snapshot or a captured log",
+        options: &[
+            ("data-dir", "Data directory of a stopped member"),
+            ("snapshot", "Saved snapshot"),
+            ("wal", "Log that continues the snapshot"),
+            ("until-revision", "Last revision to apply"),
+            JSON,
+            STANDBY,
+            STREAM,
+        ],
+        example: "etcd-syncer replay --data-dir=/var/lib/etcd \\
+    --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "seed",
+        about: "Write a database for a standby with the primary's revisions",
+        options: &[
+            ("from", "Use this saved snapshot"),
+            ("initial-cluster", "Members of the standby"),
+            ("force", "Overwrite the file"),
+            JSON,
+            PRIMARY,
+            STREAM,
+        ],
+        example: "etcd-syncer seed --primary-endpoints=http://10.0.0.1:2379 seed.db",
+    },
+    Summary {
+        command: "promote",
+        about: "Open the standby for clients, as the primary is lost",
+        options: &[
+            DRY_RUN,
+            YES,
+            ("data-dir", "First apply the log of a stopped member"),
+            ("accept-loss", "Go without entries that members have"),
+            ("force", "Even if the primary takes writes"),
+            ABORT,
+            ("forget", "Remove our records afterwards"),
+            JSON,
+            STANDBY,
+            PRIMARY,
+            STREAM,
+        ],
+        example: "etcd-syncer promote --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "switch",
+        about: "Move clients from a living primary, with nothing lost",
+        options: &[
+            DRY_RUN,
+            YES,
+            ("hold", "Renew the clients' leases for so long"),
+            ABORT,
+            ("back", "Make the old primary a standby"),
+            JSON,
+            STANDBY,
+            PRIMARY,
+            STREAM,
+        ],
+        example: "etcd-syncer switch --config=/etc/etcd-syncer.yaml --dry-run",
+    },
+    Summary {
+        command: "drill",
+        about: "Rehearse a promotion on a copy of the standby",
+        options: &[
+            ("etcd-dir", "Folder with etcd and etcdutl"),
+            ("dir", "Folder for the copy"),
+            JSON,
+            STANDBY,
+            STREAM,
+        ],
+        example: "etcd-syncer drill --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "check",
+        about: "Compare the standby with the primary",
+        options: &[
+            ("quick", "Read no values of the primary"),
+            ("repair", "Mend the differences"),
+            ("members", "Compare the primary's members instead"),
+            ("max-rate", "Bytes to read per second"),
+            JSON,
+            STANDBY,
+            PRIMARY,
+            STREAM,
+        ],
+        example: "etcd-syncer check --config=/etc/etcd-syncer.yaml",
+    },
+    Summary {
+        command: "resync",
+        about: "Begin a stream with a snapshot again",
+        options: &[STANDBY, STREAM],
+        example: "etcd-syncer resync --standby-endpoints=http://10.1.0.1:2379",
+    },
+    Summary {
+        command: "dump",
+        about: "Show files of the primary, offline",
+        options: &[],
+        example: "etcd-syncer dump snapshot saved.db",
+    },
+    Summary {
+        command: "snapshot",
+        about: "Show the contents of a database",
+        options: &[JSON],
+        example: "etcd-syncer dump snapshot saved.db",
+    },
+    Summary {
+        command: "diff",
+        about: "Show the differences between two databases",
+        options: &[JSON],
+        example: "etcd-syncer dump diff old.db new.db",
+    },
+    Summary {
+        command: "wal",
+        about: "Show a raft log",
+        options: &[
+            ("from", "First index to show"),
+            ("to", "Last index to show"),
+            ("etcd-version", "Show effects, by the rules of this release"),
+            JSON,
+        ],
+        example: "etcd-syncer dump wal /var/lib/etcd",
+    },
+    Summary {
+        command: "version",
+        about: "Show the version, and the known releases of etcd",
+        options: &[JSON],
+        example: "etcd-syncer version",
+    },
+    Summary {
+        command: "completions",
+        about: "Print completions for a shell",
+        options: &[],
+        example: "etcd-syncer completions bash",
+    },
+    Summary {
+        command: "man-pages",
+        about: "Write manual pages",
+        options: &[],
+        example: "etcd-syncer man-pages man1",
+    },
+];

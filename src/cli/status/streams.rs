@@ -1,0 +1,119 @@
+//! Asks a standby for its streams, and their primary and writers for the rest. IO.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_ok};
+
+use super::overview::{Overview, Stream, Writer};
+use super::{Args, fetch};
+use crate::client::{About, Cluster, Failure, Role};
+use crate::config;
+use crate::etcd::url::canonical;
+use crate::exit::{Exit, Fatal};
+use crate::status::{StoredStream, stored_streams};
+
+/// Kept between two looks, with their logins.
+pub(super) struct Clusters {
+    standby: Cluster,
+    primary: Option<Cluster>,
+}
+
+impl Clusters {
+    pub(super) fn of(args: &Args) -> Result<Self, config::Error> {
+        let primary = args.primary.clone().check(args.standby.min_version())?;
+        let standby = args.standby.clone().check()?;
+        Ok(Self {
+            standby: standby.cluster(Role::STANDBY, Duration::ZERO),
+            primary: primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
+        })
+    }
+
+    pub(super) async fn overview(&self, args: &Args) -> Result<Overview, Fatal> {
+        let failed = |failure: Failure| Fatal {
+            exit: Exit::CannotTell,
+            ..self.standby.fatal("read the streams of", &failure)
+        };
+        let standby = self
+            .standby
+            .reach()
+            .await
+            .map_err(failed)?
+            .cluster
+            .to_string();
+        // Before the checkpoints, so that later writes do not count as lag.
+        let primary = match &self.primary {
+            Some(primary) => primary
+                .reach()
+                .await
+                .map_err(|failure| primary.fatal("ask", &failure).message),
+            None => Err("give --primary-endpoints".to_owned()),
+        };
+        let stored = stored_streams(&self.standby).await.map_err(failed)?;
+        let streams = stored.into_iter().map(async |stored| {
+            let lag = revisions_behind(&stored, &primary);
+            let writer = ask_writer(args, &stored, &standby).await;
+            Stream {
+                lag_unknown: lag.as_ref().err().cloned(),
+                lag_revisions: lag.ok(),
+                writer_unknown: writer.as_ref().err().cloned(),
+                writer: writer.ok(),
+                stored,
+            }
+        });
+        Ok(Overview {
+            streams: join_all(streams).await,
+            standby_cluster_id: standby,
+        })
+    }
+}
+
+fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> Result<i64, String> {
+    let checkpoint = stream
+        .checkpoint
+        .as_ref()
+        .ok_or("the checkpoint is unreadable")?;
+    let primary = primary.as_ref()?;
+    if primary.cluster.to_string() != checkpoint.primary_cluster_id {
+        return Err("--primary-endpoints belong to another cluster".to_owned());
+    }
+    Ok(primary.revision.saturating_sub(checkpoint.revision).max(0))
+}
+
+/// Looks for the process with the lock: at `--listen-status`, and at that port of each replica's
+/// host.
+async fn ask_writer(args: &Args, stream: &StoredStream, standby: &str) -> Result<Writer, String> {
+    if !stream.is_locked {
+        return Err("no process holds the lock".to_owned());
+    }
+    let on_host = |url: &str| {
+        let (host, _) = url.split_once("://")?.1.rsplit_once(':')?;
+        let (_, port) = args.listen_status.rsplit_once(':')?;
+        Some(format!("{host}:{port}"))
+    };
+    let hosts = stream
+        .replicas
+        .iter()
+        .filter_map(|replica| on_host(&replica.url));
+    let addresses: BTreeSet<String> = hosts.chain([args.listen_status.clone()]).collect();
+    let ask = async |address: &String| {
+        let (_, page) = fetch::fetch(args, address)
+            .await
+            .map_err(|fatal| fatal.message)?;
+        // Only the process with the lock knows the standby's id.
+        if page.stream != stream.name || page.standby_cluster_id.as_deref() != Some(standby) {
+            return Err(format!(
+                "the process at {address} is not its writer: name that one with --listen-status"
+            ));
+        }
+        let lag = page.lag.filter(|lag| lag.unknown.is_none());
+        Ok(Writer {
+            url: canonical(&page.url),
+            not_in_sync: page.not_in_sync,
+            lag_entries: lag.map(|lag| lag.entries),
+            check: page.check,
+        })
+    };
+    let (writer, _) = select_ok(addresses.iter().map(|address| Box::pin(ask(address)))).await?;
+    Ok(writer)
+}

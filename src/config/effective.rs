@@ -1,0 +1,133 @@
+//! The value that each option has in the end, and where it came from. Secrets are left out.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+use serde::Serialize;
+
+use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
+use super::spelling::is_set;
+use super::values::Listen;
+use super::{Config, File, Urls};
+use crate::tls::shown_path;
+
+#[derive(Debug, Serialize)]
+pub struct Setting {
+    pub name: String,
+    /// As it could be typed; none for a secret, or a text that may be one.
+    pub value: Option<String>,
+    #[serde(flatten)]
+    pub source: Source,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "source", rename_all = "snake_case")]
+pub enum Source {
+    Flag,
+    Environment { variable: String },
+    File { file: String, line: u64 },
+    Default,
+}
+
+/// The options of `run` that have a value. `config` is none if they make no sense together.
+#[must_use]
+pub fn settings(
+    run: &Command,
+    matches: &ArgMatches,
+    file: &File,
+    config: Option<&Config>,
+) -> Vec<Setting> {
+    let setting = |option: &Arg| {
+        let (name, variable) = (option.get_long()?, option.get_env()?);
+        let derived = config.and_then(|config| derived(config, name));
+        let source = match (
+            matches.value_source(option.get_id().as_str()),
+            file.place_of(option),
+        ) {
+            (None, _) if derived.is_none() => return None,
+            (Some(ValueSource::CommandLine), _) => Source::Flag,
+            (Some(ValueSource::EnvVariable), _) => Source::Environment {
+                variable: variable.display().to_string(),
+            },
+            (_, Some((file, line))) => Source::File {
+                file: file.display().to_string(),
+                line,
+            },
+            (_, None) => Source::Default,
+        };
+        Some(Setting {
+            name: name.to_owned(),
+            value: derived.or_else(|| parsed(option, matches)),
+            source,
+        })
+    };
+    let mut settings: Vec<Setting> = run.get_arguments().filter_map(setting).collect();
+    for (name, place) in [
+        ("standby-password", STANDBY_PASSWORD),
+        ("primary-password", PRIMARY_PASSWORD),
+    ] {
+        let has_file = settings.iter().any(|it| it.name == format!("{name}-file"));
+        if is_set(place.variable) && !has_file {
+            let variable = place.variable.to_owned();
+            settings.push(Setting {
+                name: name.to_owned(),
+                value: None,
+                source: Source::Environment { variable },
+            });
+        }
+    }
+    settings
+}
+
+/// Values that depend on other options.
+fn derived(config: &Config, name: &str) -> Option<String> {
+    let primary = config.primary.as_ref();
+    match name {
+        "data-dir" => Some(config.data_dir.display().to_string()),
+        "standby-endpoints" => Some(config.standby.endpoints.join(",")),
+        "standby-user" => Some(config.standby.user.clone()),
+        "primary-endpoints" => Some(primary?.endpoints.join(",")),
+        "primary-user" => Some(primary?.user.clone()),
+        _ => None,
+    }
+}
+
+/// The value as it was understood: `1MiB` is 1048576.
+fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
+    let id = option.get_id().as_str();
+    if let Ok(Some(path)) = matches.try_get_one::<PathBuf>(id) {
+        // A file that does not exist may be the password or the key itself.
+        let text = path.display().to_string();
+        let is_output = ["data_dir", "capture", "dump_state"].contains(&id);
+        let is_path = !id.contains("password") && shown_path(path) == text;
+        return (is_output || is_path || path.exists()).then_some(text);
+    }
+    let typed = matches.get_raw(id)?.map(|text| {
+        let text = text.display().to_string();
+        let mut choices = option.get_possible_values().into_iter();
+        let choice = choices.find(|choice| choice.matches(&text, true));
+        choice.map_or(text, |choice| choice.get_name().to_owned())
+    });
+    let time = |time: &Duration| humantime::format_duration(*time).to_string();
+    let texts = each(matches, id, time)
+        .or_else(|| each(matches, id, |urls: &Urls| urls.join(",")))
+        .or_else(|| each(matches, id, |listen: &Listen| listen.url.clone()))
+        .or_else(|| each(matches, id, String::clone))
+        .or_else(|| each(matches, id, usize::to_string))
+        .or_else(|| each(matches, id, u64::to_string))
+        .or_else(|| each(matches, id, bool::to_string));
+    let mut texts = texts.unwrap_or_else(|| typed.collect());
+    texts.retain(|text| !text.is_empty());
+    Some(texts.join(","))
+}
+
+/// None if the option has values of another type.
+fn each<T: Clone + Send + Sync + 'static>(
+    matches: &ArgMatches,
+    id: &str,
+    show: impl Fn(&T) -> String,
+) -> Option<Vec<String>> {
+    Some(matches.try_get_many(id).ok()??.map(show).collect())
+}

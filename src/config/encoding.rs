@@ -1,0 +1,24 @@
+//! Decodes text files as editors and PowerShell save them. Pure.
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: it is not UTF-8 text; save the file as UTF-8")]
+pub(super) struct NotText {
+    line: usize,
+}
+
+/// UTF-8 or UTF-16, with or without a byte-order mark, which is removed.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let without_bom: &Encoding = match bytes {
+        [1..=127, 0, ..] => UTF_16LE,
+        [0, 1..=127, ..] => UTF_16BE,
+        _ => UTF_8,
+    };
+    let (text, _, is_malformed) = without_bom.decode(bytes);
+    let is_wrong = |c| c == '\0' || is_malformed && c == char::REPLACEMENT_CHARACTER;
+    match text.lines().position(|line| line.contains(is_wrong)) {
+        Some(index) => Err(NotText { line: index + 1 }),
+        None => Ok(text.into_owned()),
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads numbers, sizes and durations. No error repeats the text, which may be a misplaced
+//! password. Pure.
+
+use std::fmt::Display;
+use std::num::{IntErrorKind, ParseIntError};
+use std::time::Duration;
+
+use crate::etcd::plural::counted;
+
+const TOO_LARGE: &str = "it is too large";
+const DAY: Duration = Duration::from_hours(24);
+
+/// A whole number.
+pub(super) fn at_least<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clone
+where
+    N: TryFrom<u64> + PartialOrd + Display + Copy,
+{
+    move |text| match number(text) {
+        Ok(value) => bounded(value, least),
+        Err(error) if *error.kind() == IntErrorKind::PosOverflow => Err(TOO_LARGE.to_owned()),
+        Err(_) => Err("write a whole number without commas or dots, such as 1000".to_owned()),
+    }
+}
+
+/// Bytes, with or without a unit: `1MiB` and `1Mi` are 1,048,576, `1MB` and `1M` are 1,000,000.
+pub fn size<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clone
+where
+    N: TryFrom<u64> + PartialOrd + Display + Copy,
+{
+    move |text| {
+        let text = text.trim();
+        // Without a unit, the dot in 65.536 separates thousands.
+        let has_unit = text.contains(|c| "kmgtKMGT".contains(c));
+        let with_unit = || parse_size::parse_size(text).ok().filter(|_| has_unit);
+        let in_bytes = number(text).or_else(|_| number(text.trim_end_matches(['B', 'b'])));
+        let bytes = in_bytes.ok().or_else(with_unit);
+        bounded(
+            bytes.ok_or("write a size such as 1048576, 512KiB or 1.5GB")?,
+            least,
+        )
+    }
+}
+
+fn bounded<N: TryFrom<u64> + PartialOrd + Display>(value: u64, least: N) -> Result<N, String> {
+    let value = N::try_from(value).map_err(|_| TOO_LARGE)?;
+    if value < least {
+        return Err(format!("it must be at least {least}"));
+    }
+    Ok(value)
+}
+
+/// A number as YAML has them, wherever it stands: 4096, 4_096, 0x1000, 0o10000 or 0b1000000000000.
+fn number(text: &str) -> Result<u64, ParseIntError> {
+    let text = text.trim().to_ascii_lowercase().replace('_', "");
+    let mut bases = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter();
+    let based = bases.find_map(|(prefix, base)| Some((text.strip_prefix(prefix)?, base)));
+    let (digits, base) = based.unwrap_or((&text, 10));
+    u64::from_str_radix(digits, base)
+}
+
+fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    if units.any(|unit| unit == "M") {
+        return Err("M would mean months: minutes are written 5m, days 30d".to_owned());
+    }
+    let parsed = humantime::parse_duration(&text.trim().to_ascii_lowercase());
+    let parsed = parsed.map_err(|_| "write a number and a unit, such as 500ms, 5s, 5m or 1h")?;
+    if parsed > DAY * days_max {
+        return Err(format!("it must be at most {}", counted(days_max, "day")));
+    }
+    Ok(parsed)
+}
+
+/// A duration from zero to a year.
+///
+/// # Errors
+/// How to write one.
+pub fn period(text: &str) -> Result<Duration, String> {
+    duration(text, 366)
+}
+
+pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+    match duration(text, 1)? {
+        Duration::ZERO => Err("it must be longer than nothing".to_owned()),
+        timeout => Ok(timeout),
+    }
+}
+
+/// A lease of etcd counts seconds, and no cluster grants one of a single second.
+pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
+    match duration(text, 1)?.as_secs() {
+        0 | 1 => Err("it must be at least 2s".to_owned()),
+        seconds => Ok(Duration::from_secs(seconds)),
+    }
+}

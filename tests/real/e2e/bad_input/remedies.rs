@@ -1,0 +1,134 @@
+//! Mistakes with an existing learner or user: the message names the cause, and its remedy works.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::{SOON, assert_ends, assert_says, one_member, pair, run, streaming, wait_streaming};
+use crate::harness::{
+    Cluster, Login, Syncer, Version, command, free_port, paste, wait_phase,
+    wait_same_keys_and_values,
+};
+
+/// The last check of the learner by `attach`.
+async fn learner_check(
+    primary: &Cluster,
+    standby: &Cluster,
+    url: &str,
+    more: &str,
+) -> Result<Value> {
+    let args = format!(
+        "attach --dry-run --json --primary-peer-urls={} --primary-endpoints={} \
+         --standby-endpoints={} --listen-peer-url={url} --advertise-peer-url={url} {more}",
+        primary.peer_urls()[0],
+        primary.client_endpoints()[0],
+        standby.client_endpoints()[0],
+    );
+    let args: Vec<&str> = args.split(' ').collect();
+    let output = run(tempfile::tempdir()?.path(), &args, &[]).await?;
+    let report: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
+    let mut checks = report["checks"].as_array().context("checks")?.iter();
+    checks
+        .rfind(|check| check["what"] == "learner")
+        .cloned()
+        .context("a check")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attach_finds_a_learner_that_lacks_a_url_or_served_another_stream() -> Result<()> {
+    let (primary, standby) = pair().await?;
+    let builder = Syncer::builder(&primary, &standby)?;
+    // Found in another spelling than it was added with.
+    let url = builder.peer_url().replace("127.0.0.1", "localhost");
+    primary
+        .add_learner(&url.replace("localhost", "LocalHost"))
+        .await?;
+    let builder = builder.advertise(format!("{}/", url.to_uppercase()));
+    let mut syncer = builder.args(["--include-prefix=wrong/"]).spawn()?;
+    let is_acknowledged = |status: &Value| status["raft"]["acknowledged"].as_u64() > Some(0);
+    syncer
+        .wait_status("it acknowledges", SOON, is_acknowledged)
+        .await?;
+
+    let replica = format!("http://127.0.0.1:{}", free_port()?);
+    let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
+    let check = learner_check(&primary, &standby, &url, &more).await?;
+    assert_says(&check.to_string(), &["warning", "does not add", &replica])?;
+    paste(check["remedy"].as_str().context("a remedy")?).await?;
+    let members = primary.member_list().await?;
+    ensure!(
+        members
+            .iter()
+            .any(|it| it.is_learner() && it.peer_urls().len() == 2),
+        "{members:?}"
+    );
+    syncer.kill()?;
+
+    let check = learner_check(&primary, &standby, &url, "--stream=new --include-prefix=a").await?;
+    assert_says(
+        &check.to_string(),
+        &["error", "would halt", "another --stream", &replica],
+    )?;
+    let builder = Syncer::builder(&primary, &standby)?.stream("new");
+    let remedy = check["remedy"].as_str().context("a remedy")?;
+    paste(&remedy.replace(&replica, &builder.peer_url())).await?;
+    let mut syncer = builder.args(["--include-prefix=a"]).spawn()?;
+    wait_streaming(&mut syncer).await?;
+    primary.client().await?.put("a", "", None).await?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_ends_a_halted_process() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6)
+        .no_fsync()
+        .secured(Login::Passwords);
+    let standby = standby.extra_args(["--max-request-bytes=100000"]);
+    let (mut primary, standby) = tokio::try_join!(one_member().start(), standby.start())?;
+    let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
+    primary
+        .client()
+        .await?
+        .put("large", vec![0; 200_000], None)
+        .await?;
+    wait_phase(&mut syncer, "halted").await?;
+    primary.kill(0)?;
+    let promoted = command("promote", &standby, &["--yes"]).await?;
+    ensure!(promoted.status.success(), "{promoted:?}");
+    assert_ends(&mut syncer, 18, &["was promoted"]).await
+}
+
+#[tokio::test]
+async fn a_byte_order_mark_is_no_part_of_a_password_and_a_blank_is_named() -> Result<()> {
+    let standby = one_member().start().await?;
+    let mut auth = standby.client().await?.auth_client();
+    auth.role_add("root").await?;
+    // Earlier releases created their user with the mark.
+    for (user, password) in [("root", "word"), ("earlier", "\u{feff}word")] {
+        auth.user_add(user, password, None).await?;
+        auth.user_grant_role(user, "root").await?;
+    }
+    auth.auth_enable().await?;
+    let (folder, url) = (tempfile::tempdir()?, &standby.client_endpoints()[0]);
+    for (user, file, words) in [
+        ("root", &b"\xef\xbb\xbfword\r\n"[..], "0 streams"),
+        ("earlier", b"\xef\xbb\xbfword\r\n", "0 streams"),
+        ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", "0 streams"),
+        ("root", b"word \n", "ends with a blank"),
+    ] {
+        std::fs::write(folder.path().join("p"), file)?;
+        let args = [
+            "status",
+            "--standby-endpoints",
+            url,
+            "--standby-user",
+            user,
+            "--standby-password-file=p",
+        ];
+        let output = run(folder.path(), &args, &[]).await?;
+        assert_says(
+            &String::from_utf8([output.stdout, output.stderr].concat())?,
+            &[words],
+        )?;
+    }
+    Ok(())
+}

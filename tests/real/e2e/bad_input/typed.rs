@@ -1,0 +1,239 @@
+//! Options as people write them, seen through `etcd-syncer config`, which connects to nothing.
+
+use anyhow::{Context, Result, ensure};
+
+use super::{assert_says, run};
+
+const SAMPLE: &str = include_str!("../../../../deploy/etcd-syncer.yaml");
+
+/// The settings that it prints, or its message if it refuses them.
+async fn config(
+    file: impl AsRef<[u8]>,
+    flags: &[&str],
+    envs: &[(&str, &str)],
+) -> Result<Result<String, String>> {
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("s.yaml"), file)?;
+    let args = [&["config", "--config=s.yaml"], flags].concat();
+    let envs = [&[("HOME", "/home/me")], envs].concat();
+    let output = run(folder.path(), &args, &envs).await?;
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let (printed, said) = (text(&output.stdout), text(&output.stderr));
+    ensure!(
+        !format!("{printed}{said}").contains("hunter2"),
+        "{output:?}"
+    );
+    ensure!(matches!(output.status.code(), Some(0 | 64)), "{output:?}");
+    Ok(if output.status.success() {
+        Ok(printed)
+    } else {
+        Err(said)
+    })
+}
+
+fn accepted(outcome: Result<String, String>) -> Result<String> {
+    outcome.map_err(anyhow::Error::msg)
+}
+
+/// Without the sources.
+fn values(printed: &str) -> Vec<&str> {
+    let lines = printed.lines().filter_map(|line| line.rsplit_once(" # "));
+    lines.map(|(setting, _)| setting.trim_end()).collect()
+}
+
+/// The outcomes of one value as a flag, as a variable, and in line 1 of the file.
+async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 3]> {
+    let needed = [
+        "primary-peer-urls",
+        "listen-peer-url",
+        "advertise-peer-url",
+        "standby-endpoints",
+    ];
+    let others = needed.into_iter().filter(|other| *other != name);
+    let rest: String = others
+        .flat_map(|it| [it, ": http://127.0.0.1:1\n"])
+        .collect();
+    let variable = format!("ETCD_SYNCER_{}", name.replace('-', "_").to_uppercase());
+    Ok([
+        config(&rest, &[&format!("--{name}={value}")], &[]).await?,
+        config(&rest, &[], &[(&variable, value)]).await?,
+        config(format!("{name}: {value}\n{rest}"), &[], &[]).await?,
+    ])
+}
+
+#[tokio::test]
+async fn values_are_understood() -> Result<()> {
+    let both = "http://a:1,http://b:2";
+    for (name, typed, meant) in [
+        ("lock-ttl", "300 S", "5m"),
+        ("batch-bytes-max", "1MiB", "1048576"),
+        ("receive-bytes-max", "512Mi", "536870912"),
+        ("snapshot-bytes-max", "1.5 GB", "1500000000"),
+        ("primary-insecure-skip-tls-verify", "True", "true"),
+        ("primary-insecure-skip-tls-verify", "yes", "true"),
+        ("peer-insecure-skip-tls-verify", "No", "false"),
+        ("log-format", "JSON", "json"),
+        ("primary-peer-urls", "http://a:1 http://b:2,", both),
+        ("standby-endpoints", "a:1\n  b:2\n", both),
+        (
+            "advertise-peer-url",
+            "HTTP://HOST:2380/",
+            "http://host:2380",
+        ),
+        ("data-dir", "~/x", "/home/me/x"),
+        ("capture", "~x/~", "~x/~"),
+    ] {
+        for outcome in everywhere(name, typed).await? {
+            let printed = accepted(outcome)?;
+            let expected = format!("{name}: {meant}");
+            ensure!(
+                values(&printed).contains(&&*expected),
+                "{expected}\n{printed}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn values_are_refused_with_the_cause_and_the_line() -> Result<()> {
+    for (name, typed, cause) in [
+        ("lock-ttl", "5M", "minutes are written 5m"),
+        ("lock-ttl", "5", "a number and a unit"),
+        ("lock-ttl", "25h", "at most 1 day"),
+        ("standby-timeout", "5months", "at most 1 day"),
+        ("check-every", "500000000000y", "at most 366 days"),
+        ("batch-bytes-max", "65.536", "a size such as"),
+        ("primary-peer-urls", "http://a", "the usual one is :2380"),
+        ("standby-endpoints", "a", "the usual one is :2379"),
+        ("advertise-peer-url", "http://[fd00::1]", "is :2390"),
+        ("advertise-peer-url", "http://fd00::1:2", "in brackets"),
+        ("standby-password-file", "/hunter2", "No such file"),
+    ] {
+        let places = ["", "", "s.yaml: line 1"];
+        for (outcome, place) in everywhere(name, typed).await?.into_iter().zip(places) {
+            assert_says(&outcome.err().context(typed)?, &[name, cause, place])?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_address_of_an_ipv6_node_gets_brackets() -> Result<()> {
+    let manifest =
+        include_str!("../../../../deploy/kubernetes/components/host-network/stateful-set.yaml");
+    let (_, template) = manifest.rsplit_once("value: ").context("a URL")?;
+    for (node, host) in [("fd00::1", "[fd00::1]"), ("10.0.0.1", "10.0.0.1")] {
+        let url = template.replace("$(NODE_ADDRESS)", node);
+        let printed = config(SAMPLE, &[], &[("ETCD_SYNCER_ADVERTISE_PEER_URL", &url)]).await?;
+        assert_says(
+            &accepted(printed)?,
+            &[&format!("advertise-peer-url: http://{host}:2390")],
+        )?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_a_misspelt_variable_is_refused() -> Result<()> {
+    let full = |name| format!("ETCD_SYNCER_{name}");
+    for (typed, meant) in [
+        ("STANDBY_ENDPOINT", "STANDBY_ENDPOINTS"),
+        ("STANDBY_PASWORD", "STANDBY_PASSWORD"),
+        ("STANDBY_CERT_FILE", "STANDBY_CERT"),
+    ] {
+        let refused = config(SAMPLE, &[], &[(&full(typed), "hunter2")]).await?;
+        let meant = format!("did you mean {}?", full(meant));
+        assert_says(&refused.err().context(typed)?, &[&full(typed), &meant])?;
+    }
+    let of_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
+    let of_ours = "REPLICA_PEER_URLS STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
+    // A script passes its own STREAMS on as a flag.
+    let names = [of_kubernetes, of_ours, "VERSION OPTS STREAMS"];
+    let names: Vec<String> = names
+        .iter()
+        .flat_map(|it| it.split(' '))
+        .map(full)
+        .collect();
+    let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
+    let printed = accepted(config(SAMPLE, &["--stream=x"], &envs).await?)?;
+    assert_says(&printed, &["ETCD_SYNCER_OPTS is no option"])
+}
+
+#[tokio::test]
+async fn the_sample_means_the_same_however_it_is_saved() -> Result<()> {
+    let plain = accepted(config(SAMPLE, &[], &[]).await?)?;
+    let windows = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
+    let variants: [Vec<u8>; _] = [
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        SAMPLE.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.into(),
+        SAMPLE.replace('\n', "\r").into(),
+        SAMPLE.replace('\n', " \t\n\n").into(),
+        SAMPLE.replace(":2379\n", ":2379,\n").into(),
+        SAMPLE
+            .replace("lib/etcd-syncer\n", "lib/etcd-syncer\u{a0}\n")
+            .into(),
+        SAMPLE
+            .replace("batch-ops-max: 1000", "\"batch-ops-max\" : '1000'")
+            .into(),
+        // Its own output.
+        plain.clone().into(),
+    ];
+    for (number, variant) in variants.iter().enumerate() {
+        let printed = accepted(config(variant, &[], &[]).await?).context(number)?;
+        ensure!(values(&printed) == values(&plain), "{number}: {printed}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_mistake_in_the_file_is_named_with_its_line() -> Result<()> {
+    for (second, cause) in [
+        (&b"stream: b"[..], "stream is given twice"),
+        (b"standby-endpoints:", "standby-endpoints has no value"),
+        (b"listen-status: [::]:2391", "put it in quotes"),
+        (b"```", "Markdown"),
+        (b"lock_ttl: 5s", "did you mean lock-ttl?"),
+        (b"# K\xf6ln", "save the file as UTF-8"),
+        (b"\tlock-ttl: 5s", "indented with a tab"),
+        ("lock-ttl:\u{a0}5s".as_bytes(), "no-break space"),
+        ("data-dir: \u{201c}/x\u{201d}".as_bytes(), "curly quotes"),
+    ] {
+        let refused = config([b"stream: a\n", second, b"\n"].concat(), &[], &[]).await?;
+        assert_says(&refused.err().context(cause)?, &["s.yaml: line 2: ", cause])?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_setting_has_its_source() -> Result<()> {
+    let envs = [
+        ("ETCD_SYNCER_LOCK_TTL", "7s"),
+        ("ETCD_SYNCER_STANDBY_PASSWORD", "hunter2"),
+    ];
+    let file = format!("capture: /c\n{SAMPLE}");
+    let printed = accepted(config(&file, &["--stream=s"], &envs).await?)?;
+    let words: Vec<&str> = printed.split_whitespace().collect();
+    let lines = [
+        "stream: s # command line",
+        "lock-ttl: 7s # ETCD_SYNCER_LOCK_TTL",
+        "capture: /c # s.yaml:1",
+        "tls-min-version: TLS1.2 # default",
+        "standby-password: (not shown) # ETCD_SYNCER_STANDBY_PASSWORD",
+    ];
+    assert_says(&words.join(" "), &lines)?;
+    let printed = accepted(config(&file, &["--json"], &envs).await?)?;
+    let report: serde_json::Value = serde_json::from_str(&printed)?;
+    let capture = serde_json::json!({
+        "name": "capture", "value": "/c", "source": "file", "file": "s.yaml", "line": 1
+    });
+    ensure!(
+        report["settings"]
+            .as_array()
+            .is_some_and(|all| all.contains(&capture)),
+        "{report}"
+    );
+    Ok(())
+}
