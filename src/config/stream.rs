@@ -1,6 +1,7 @@
 //! Options of a replication: which keys, and how they are written.
 
-use super::values::{at_least, choice, scope, stream};
+use super::units::{at_least, size};
+use super::values::{choice, scope, stream};
 use super::{Client, Error};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
@@ -86,7 +87,7 @@ pub struct StreamArgs {
         env = "ETCD_SYNCER_BATCH_BYTES_MAX",
         help_heading = "Limits",
         default_value_t = 1 << 20,
-        value_parser = at_least(1_usize),
+        value_parser = size(1_usize),
         value_name = "BYTES"
     )]
     batch_bytes_max: usize,
