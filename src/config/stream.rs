@@ -1,6 +1,8 @@
 //! Options of a replication: which keys, and how they are written.
 
-use super::units::{at_least, size};
+use std::time::Duration;
+
+use super::units::{at_least, period, size};
 use super::values::{choice, scope, stream};
 use super::{Client, Error};
 use crate::pipeline::HistoryPolicy;
@@ -110,6 +112,19 @@ pub struct StreamArgs {
         value_parser = choice(REVISIONS)
     )]
     revisions: Revisions,
+
+    /// How long a standby with the primary's revisions may need to catch up one revision at a time.
+    /// A longer backlog is merged, which is many times as fast; clients that ask for merged
+    /// revisions after a promotion are told "compacted". 0s merges beyond 500 entries.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_EXACT_REPLAY_MAX",
+        help_heading = "Limits",
+        default_value = humantime::format_duration(replica::EXACT_REPLAY_MAX).to_string(),
+        value_parser = period,
+        value_name = "TIME"
+    )]
+    exact_replay_max: Duration,
 }
 
 const HISTORY: &[(&str, HistoryPolicy)] = &[
@@ -139,6 +154,7 @@ impl StreamArgs {
             batch_bytes_max: self.batch_bytes_max,
             compaction: self.compaction,
             revisions: self.revisions,
+            exact_replay_max: self.exact_replay_max,
             check_every: None,
             obeys_resync: true,
             user: standby.user.clone(),
