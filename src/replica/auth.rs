@@ -275,8 +275,11 @@ impl Reconciler {
                 .permissions
                 .contains(&(role.clone(), permission.clone()))
             {
-                let (key, range_end) = (&permission.key, &permission.range_end);
-                tracing::warn!(%role, ?key, ?range_end, "the standby would refuse this permission");
+                let (key, range_end) = (
+                    permission.key.escape_ascii(),
+                    permission.range_end.escape_ascii(),
+                );
+                tracing::warn!(%role, %key, %range_end, "the standby would refuse this permission");
             }
         }
         if shortfall.is_ours_taken && !old.is_ours_taken {

@@ -277,7 +277,9 @@ impl<S: Standby> Replica<S> {
         }
         tracing::error!(
             keys = count,
-            first = ?differences.first().map(|difference| &difference.name),
+            first = differences
+                .first()
+                .map(|it| it.name.escape_ascii().to_string()),
             "somebody else changed keys of the standby"
         );
         let is_wanted = |difference: &&Difference| !matches!(difference.found, Found::Leased(_));

@@ -62,7 +62,7 @@ impl<S: Standby> Replica<S> {
         if let Some(key) = missing.first() {
             tracing::warn!(
                 keys = missing.len(),
-                first = ?key,
+                first = %key.escape_ascii(),
                 "keys are gone with leases that ran out: a snapshot of the primary will bring them back"
             );
         }

@@ -35,8 +35,9 @@ use crate::pipeline::reserved;
 pub enum Error {
     /// Somebody else moved the checkpoint. Nothing of the batch was written.
     #[error(
-        "another process writes this stream: the checkpoint {key:?} is {found}; two processes must \
-         not replicate one stream, stop one of them"
+        "another process writes this stream: the checkpoint {} is {found}; two processes must \
+         not replicate one stream, stop one of them",
+        .key.escape_ascii()
     )]
     Fenced {
         /// The checkpoint's key.
@@ -46,8 +47,9 @@ pub enum Error {
     },
     /// There is no checkpoint any more. Nothing of the batch was written.
     #[error(
-        "the standby was promoted, and this stream has ended (its checkpoint {key:?} is gone): stop \
-         this process"
+        "the standby was promoted, and this stream has ended (its checkpoint {} is gone): stop \
+         this process",
+        .key.escape_ascii()
     )]
     Gone {
         /// The checkpoint's key.
@@ -55,8 +57,9 @@ pub enum Error {
     },
     /// The same, and there was no promotion. Nothing of the batch was written.
     #[error(
-        "the standby was emptied: its checkpoint {key:?} is gone, and it has no record of a promotion; \
-         start this process again, and it says what to do"
+        "the standby was emptied: its checkpoint {} is gone, and it has no record of a promotion; \
+         start this process again, and it says what to do",
+        .key.escape_ascii()
     )]
     Emptied {
         /// The checkpoint's key.

@@ -22,6 +22,7 @@ use super::survey::Status;
 use crate::client::Role;
 use crate::config::Client;
 use crate::etcd::ids::RaftIndex;
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::{replay, replica};
@@ -58,7 +59,7 @@ impl Options {
         };
         let fetched = Box::pin(fetch(primary, endpoint)).await.map_err(|error| {
             let message = format!(
-                "{missing} entries are missing that {endpoint} has, and it does not give them \
+                "entries are missing that {endpoint} has ({missing}), and it does not give them \
                  ({error}): {REMEDY}"
             );
             Fatal::new(error.exit, message)
@@ -98,7 +99,7 @@ impl Options {
             {
                 let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
                 let message = format!(
-                    "{missing} entries are missing that {endpoint} has, and etcd 3.4 gives them to \
+                    "entries are missing that {endpoint} has ({missing}), and etcd 3.4 gives them to \
                      nobody: {REMEDY}"
                 );
                 Err(Fatal::new(Exit::Failed, message))
@@ -157,5 +158,6 @@ fn describe(source: &str, held: &Checkpoint, report: &replay::Report) -> String 
             "; left out {doubtful} that may never have been committed, see `etcd-syncer dump wal`"
         ),
     };
-    format!("brought {entries} entries over from {source}, up to revision {revision}{left}")
+    let entries = counted(entries, "entry");
+    format!("brought {entries} over from {source}, up to revision {revision}{left}")
 }

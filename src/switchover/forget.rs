@@ -5,6 +5,7 @@ use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use super::promote::Options;
 use super::steps::{Done, Steps};
 use crate::client::{Cluster, Role};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::AuthCall;
 use crate::pipeline::reserved;
@@ -42,7 +43,7 @@ impl Options {
             .connect(Role::STANDBY.called("promoted cluster"))
             .await?;
         let count = self.delete_records(&cluster).await?;
-        steps.done(format!("deleted {count} keys of ours"));
+        steps.done(format!("deleted {} of ours", counted(count, "key")));
         if is_us {
             remove_user(&mut standby, user.as_deref(), &mut steps).await?;
         }

@@ -4,6 +4,7 @@
 use super::advice::Advice;
 use super::steps::Steps;
 use crate::client::aloud;
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, Step};
 use crate::replica::standby::{Auth, Leases, Standby};
@@ -70,17 +71,18 @@ pub async fn open<S: Standby + Auth + Leases>(
             });
         }
         let count = aloud("granting leases", promoting.grant_leases()).await?;
-        steps.done(format!("granted {count} leases"));
+        steps.done(format!("granted {}", counted(count, "lease")));
         leases = aloud("attaching keys to their leases", promoting.attach_keys()).await?;
         let Attached { keys, missing, .. } = leases;
         steps.done(format!(
-            "attached {keys} keys to their leases, {missing} are missing"
+            "attached {} to leases, {missing} missing",
+            counted(keys, "key")
         ));
         if missing > 0 && primary.can_go_on {
             return Err(ran_out(missing));
         }
         let gone = aloud("renewing leases", promoting.renew_leases()).await?;
-        steps.done(format!("renewed leases, {gone} have run out"));
+        steps.done(format!("renewed leases, {gone} ran out"));
         aloud("asking whether the primary rests", resting).await?;
         promoting.open().await?;
     }
@@ -105,8 +107,9 @@ async fn hide_merged<S: Standby>(
     let touching = promoting.touch_merged(is_whole);
     let count = aloud("making up for merged revisions", touching).await?;
     steps.done(format!(
-        "the standby has the primary's revisions; wrote {count} keys of merged ones anew, and {} \
+        "the standby has the primary's revisions; wrote {} of merged ones anew, and {} \
          with a lease were created in others",
+        counted(count, "key"),
         promoting.record().strayed_keys
     ));
     if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
@@ -131,8 +134,9 @@ fn advice(record: &Promotion, is_whole: bool) -> Advice {
 
 /// Leases run out here while a promotion is interrupted, and do not on a frozen primary.
 fn ran_out(missing: usize) -> Fatal {
+    let missing = counted(missing, "key");
     let message = format!(
-        "{missing} keys ran out here with their leases, and the frozen primary still has them: go \
+        "{missing} ran out here with their leases, and the frozen primary still has them: go \
          back to it with `etcd-syncer switch --abort`, or do without them with `etcd-syncer promote \
          --accept-loss`"
     );

@@ -16,6 +16,7 @@ use super::{opening, still, stream};
 use crate::client::{Role, aloud};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint, Promotion};
 use crate::pipeline::reserved;
@@ -379,9 +380,9 @@ impl Options {
         }
         let state = replica.state();
         steps.done(format!(
-            "loaded the ledger: {} keys, {} leases",
-            state.keys().len(),
-            state.leases().len()
+            "loaded the ledger: {}, {}",
+            counted(state.keys().len(), "key"),
+            counted(state.leases().len(), "lease")
         ));
         Ok(replica)
     }

@@ -13,6 +13,7 @@ use super::steps::Steps;
 use super::{still, stream};
 use crate::client::{Cluster, aloud};
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::{freeze, question, reserved};
 use crate::replica::standby::{Etcd, Standby as _};
@@ -95,8 +96,9 @@ impl Options {
             }
             if is_late {
                 let message = format!(
-                    "the standby is {behind:.0?} behind and lacks {owed} revisions, and comes no closer: \
-                     switch when the primary has less to do"
+                    "the standby is {behind:.0?} behind and lacks {}, and comes no closer: \
+                     switch when the primary has less to do",
+                    counted(owed, "revision")
                 );
                 return Err(Fatal::new(Exit::Failed, message));
             }
@@ -171,7 +173,10 @@ impl Options {
         let leases = leases_of(&mut standby, &self.stream).await?;
         let granting = kept.grant(&mut standby, &leases);
         aloud("granting leases", granting).await?;
-        steps.done(format!("granted {} leases, without keys", leases.len()));
+        steps.done(format!(
+            "granted {}, without keys",
+            counted(leases.len(), "lease")
+        ));
         steps.done("began to raise revision and raft index: clients still write".to_owned());
         let raising = self.raise_index(index, INDEX_RAISED_MAX);
         let revision = Box::pin(self.raise_revision(primary, &mut standby));

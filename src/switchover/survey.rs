@@ -186,10 +186,7 @@ async fn ask(member: &Cluster) -> Result<Answer, String> {
 
 /// What the member says of itself; None if it does not let us in.
 async fn status(member: &Cluster) -> Result<Option<Status>, String> {
-    let silent = |failure: Failure| {
-        tracing::debug!(endpoint = member.endpoint(), %failure, "no status");
-        "does not answer".to_owned()
-    };
+    let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
     let connection = member.link().await.map_err(silent)?;
     let asked = || async {
         let mut client = connection.client.maintenance_client();

@@ -11,6 +11,7 @@ use super::surplus::Surplus;
 use crate::client::Role;
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
+use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::Checkpoint;
@@ -136,7 +137,8 @@ impl Options {
         let gone = rejoining.detach(leased).await?;
         let count = count - gone.len();
         steps.done(format!(
-            "took {count} keys off leases that nobody renews there"
+            "took {} off leases that nobody renews there",
+            counted(count, "key")
         ));
         state.apply(Delta {
             deletes: gone.iter().map(KeyRange::single).collect(),
@@ -191,9 +193,11 @@ impl Options {
         let without = replica.ledger().not_carried().iter().cloned();
         report.users_without_password = without.collect();
         steps.done(format!(
-            "brought it to the new primary's revision {}: {revisions} revisions one by one, then {puts} \
-             keys written and {deletes} deleted",
-            report.revision
+            "brought it to the new primary's revision {}: {} one by one, then {} written and \
+             {deletes} deleted",
+            report.revision,
+            counted(revisions, "revision"),
+            counted(puts, "key")
         ));
         Ok(())
     }

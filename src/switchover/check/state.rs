@@ -14,6 +14,7 @@ use super::Options;
 use crate::client::{Cluster, Role};
 use crate::config::Client;
 use crate::etcd::ids::{LeaseId, RaftIndex};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::{Permissions, ROOT, Store};
 use crate::pipeline::question;
@@ -219,7 +220,7 @@ fn differing_leases(
         let sides = [primary.get(id), known.get(id)];
         let shown = |lease: Option<&Leased>| {
             lease.map_or("not there".to_owned(), |lease| {
-                format!("{} s with {} keys", lease.ttl, lease.keys)
+                format!("{} s with {}", lease.ttl, counted(lease.keys, "key"))
             })
         };
         let [here, there] = sides.map(shown);

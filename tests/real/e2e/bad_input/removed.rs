@@ -90,6 +90,7 @@ async fn another_writer_ends_it() -> Result<()> {
     ensure!(code == Some(18), "{code:?}: {log}");
     for word in [
         "another process writes this stream",
+        "the checkpoint -etcd-syncer-meta-/test/checkpoint is",
         "0000000000000abc",
         "stop one of them",
     ] {
