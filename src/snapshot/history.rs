@@ -21,6 +21,7 @@ pub struct Made {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
     pub created: Revision,
+    pub modified: Revision,
     pub version: i64,
     pub lease: LeaseId,
     pub value: Bytes,
@@ -62,6 +63,7 @@ pub fn revisions<S: PageSource>(
             let value = element.value.get(record.value_at..).unwrap_or_default();
             Some(Kept {
                 created: record.created,
+                modified: at.main,
                 version: record.version,
                 lease: record.lease,
                 value: Bytes::copy_from_slice(value.get(..record.value_bytes).unwrap_or_default()),

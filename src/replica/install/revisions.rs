@@ -1,6 +1,10 @@
 //! Replays what a snapshot still has of the primary's history, one revision at a time, so that an
 //! aligned standby stays at the primary's revisions. Pure over a [`PageSource`].
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Delta, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
@@ -11,9 +15,13 @@ use crate::snapshot::{self, Contents, Made};
 
 use super::piece::{Piece, Row};
 
-/// Whether the snapshot has all that happened since `held`.
+/// So many compacted revisions are written as one, in memory, and the history after them is still
+/// replayed. A promotion may compact a few beyond the old primary, which needs them on its way back.
+const GAP_MAX: i64 = 100;
+
+/// Whether the snapshot has all, or nearly all, that happened since `held`.
 pub(super) fn reach_back(contents: &Contents, held: Revision) -> bool {
-    contents.compaction.revision() <= held
+    contents.compaction.revision().0 <= held.0 + GAP_MAX
 }
 
 /// Sends a piece for each revision after `held`, and brings `before` there, until `send` returns
@@ -36,7 +44,14 @@ pub(super) fn replay<S: PageSource + ?Sized>(
     };
     before.apply(last.delta());
     let mut goes_on = true;
-    snapshot::revisions(source, held, |made| {
+    let compacted = contents.compaction.revision();
+    let gap = (held < compacted)
+        .then(|| gap(source, before, held, compacted))
+        .transpose()?;
+    if gap.is_some() {
+        last.events = Events::Mixed;
+    }
+    let mut replay = |made| {
         if !goes_on {
             return;
         }
@@ -46,8 +61,35 @@ pub(super) fn replay<S: PageSource + ?Sized>(
         if last.revision < Some(contents.revision) {
             goes_on = send(std::mem::take(&mut last));
         }
-    })?;
+    };
+    gap.into_iter().for_each(&mut replay);
+    snapshot::revisions(source, held.max(compacted), replay)?;
     Ok(last)
+}
+
+/// The net effect of the revisions after `held` up to `compacted`. A compaction keeps one record of
+/// each key that exists then, so a key without one was deleted.
+fn gap<S: PageSource + ?Sized>(
+    source: &S,
+    before: &PrimaryState,
+    held: Revision,
+    compacted: Revision,
+) -> Result<Made, snapshot::Error> {
+    let deleted = before
+        .keys()
+        .map(|(key, _)| (Bytes::copy_from_slice(key), None));
+    let mut keys: BTreeMap<_, _> = deleted.collect();
+    snapshot::revisions(source, Revision(0), |made| {
+        if made.revision <= held {
+            made.keys.keys().for_each(|key| drop(keys.remove(key)));
+        } else if made.revision <= compacted {
+            keys.extend(made.keys);
+        }
+    })?;
+    Ok(Made {
+        revision: compacted,
+        keys,
+    })
 }
 
 fn new_leases(contents: &Contents, before: &PrimaryState) -> Delta {
@@ -79,7 +121,7 @@ fn piece(made: Made, before: &PrimaryState, scope: &Scope) -> Piece {
         }
         let meta = KeyMeta {
             created: kept.created,
-            modified: made.revision,
+            modified: kept.modified,
             version: kept.version,
             lease: kept.lease,
             digest: before.digest_key().digest(&kept.value),

@@ -18,7 +18,9 @@ use super::promotion::promote_after;
 use super::until_through;
 use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::fake_standby::FakeStandby;
-use crate::fast::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
+use crate::fast::requests::{
+    add_role, compact, delete, grant, if_greater, log, put, put_all, revoke,
+};
 
 /// Revisions that no client sees. They make up for the standby's first checkpoints.
 const UNSEEN: u64 = 3;
@@ -56,6 +58,7 @@ fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequ
             4 => delete("b", "e"),
             5 => put_all(["a", "c", "e"], &value, 0),
             6 => add_role(&value),
+            9 => compact(random.i64(2..40)),
             7 => if_greater(&key, "2", ("a", &value), ("b", &value)),
             8 => put_all(names.iter().map(String::as_str), "", 0),
             _ => put(&key, &value, 0),
@@ -150,7 +153,8 @@ async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
         let calm = Way::new(way.keys.clone(), Counted::Writes, []);
         let advice = switch(&calm, &primary.0).await;
         let compacted = way.keys.state().compacted;
-        assert_eq!(advice == Advice::Same, compacted == 0, "{run}");
+        let by_primary = primary.0.last().state.position().compact_revision.0.max(0);
+        assert!(advice != Advice::Same || compacted <= by_primary, "{run}");
         assert_exact_from(&way, &primary.0, compacted, &run);
         advices.push(advice);
     }
@@ -288,4 +292,24 @@ async fn each_backlog_is_judged_by_its_own_pace() {
         .stream(primary.entries(RaftIndex(1_200), last))
         .await;
     assert!(merged.is_some() && stored(&way).merged == merged);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_history_after_a_few_compacted_revisions_is_replayed() {
+    let gap = [
+        put("gone", "", 0),
+        delete("gone", ""),
+        put("a", "", 0),
+        put("b", "", 0),
+        compact(8),
+    ];
+    let primary = primary(gap.into_iter().chain(puts(20, 3)));
+    let way = Way::new(FakeStandby::new().remembering(), Counted::Writes, []);
+    let mut process = Process::begin(way.clone(), setup()).await;
+    process
+        .stream(primary.0.entries(RaftIndex(0), UNSEEN + 1))
+        .await;
+    catch_up(&mut process, &primary, true).await;
+    assert_eq!(stored(&way).merged.unwrap().last.0, 8);
+    assert_exact_from(&way, &primary.0, 9, "after the gap");
 }
