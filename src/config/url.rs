@@ -81,12 +81,14 @@ fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, 
     urls.filter(|url| !url.is_empty()).map(read).collect()
 }
 
-/// The canonical form of a URL, which must name its port.
+/// The canonical form of a URL, which must name its port. Only `https://HOST` may leave it out:
+/// load balancers serve etcd at 443, and earlier releases reached it so.
 fn with_port(url: &str, usual: u16) -> Result<String, String> {
     let url = canonical(&bracketed(url.trim().trim_end_matches('/'), usual)?);
     let target = Target::parse(&url).map_err(|why| why.to_string())?;
     let authority = target.authority();
-    if authority.ends_with(']') || !authority.contains(':') {
+    let has_port = !authority.ends_with(']') && authority.contains(':');
+    if !has_port && !target.is_tls {
         return Err(format!(
             "the URL needs a port: the usual one is :{usual} (write :{} if that is meant)",
             target.port
