@@ -59,6 +59,9 @@ compaction: follow
 # moved to it without noticing, or gets as few revisions as possible (any).
 revisions: same
 
+# How long it may need to catch up one revision at a time, before the rest is merged.
+exact-replay-max: 30s
+
 # How often the standby's keys are compared with what they should be, and mended; 0s for never.
 check-every: 1h
 

@@ -157,10 +157,11 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
         .as_ref()
         .is_some_and(|checkpoint| checkpoint.aligned && checkpoint.index > RaftIndex(0));
     if is_aligned {
-        return report.ok(
-            "revisions",
-            "as the primary's: clients can be moved without noticing",
-        );
+        let found = match contact.checkpoint.as_ref().and_then(|held| held.merged) {
+            Some(_) => "as the primary's; some were merged",
+            None => "as the primary's: clients can be moved without noticing",
+        };
+        return report.ok("revisions", found);
     }
     let found =
         "the standby has its own: watches and locks of clients end when they are moved to it";

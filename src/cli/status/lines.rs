@@ -159,29 +159,44 @@ fn replicas(page: &Page) -> String {
     )
 }
 
+/// The standby's revisions, and their meaning for clients that are moved.
+fn revisions(page: &Page) -> String {
+    let revision = &page.revision;
+    if !revision.is_aligned {
+        return "with revisions of its own: clients read anew when they are moved".to_owned();
+    }
+    let mut text = "with the primary's revisions".to_owned();
+    let owed = revision.primary - revision.standby;
+    if owed > 0 {
+        text += &format!(", of which it owes {owed}");
+    }
+    match revision.merged {
+        Some([first, last]) if last >= revision.primary_compact => {
+            text += &format!(
+                ", merged between {first} and {last}: after a move, watches and reads up to there are \
+                 told \"compacted\""
+            );
+        }
+        Some(_) => text += ": watches go on after a move; keys of merged revisions get a new one",
+        // Clients would find nothing there.
+        None if owed > 0 || page.scope_keys.is_of_nothing() => {}
+        None => text += ": clients can be moved without noticing",
+    }
+    if revision.strayed_keys > 0 {
+        text += &format!(
+            "; locks or elections that would be lost: up to {}",
+            revision.strayed_keys
+        );
+    }
+    text
+}
+
 fn standby(page: &Page) -> String {
-    let (state, revision) = (&page.primary_state, &page.revision);
+    let state = &page.primary_state;
     let Some(cluster) = &page.standby_cluster_id else {
         return "not asked yet".to_owned();
     };
-    let owed = revision.primary - revision.standby;
-    let revisions = match (revision.is_aligned, revision.strayed_keys, owed > 0) {
-        // Clients would find nothing there.
-        (true, 0, false) if page.scope_keys.is_of_nothing() => {
-            "with the primary's revisions".to_owned()
-        }
-        (true, 0, false) => {
-            "with the primary's revisions: clients can be moved without noticing".to_owned()
-        }
-        (true, 0, true) => format!("with the primary's revisions, of which it owes {owed}"),
-        (true, strayed, _) => format!(
-            "with the primary's revisions, but {strayed} locks or elections would be lost in a \
-             switch-over: their keys were created in merged revisions"
-        ),
-        (false, _, _) => {
-            "with revisions of its own: clients read anew when they are moved".to_owned()
-        }
-    };
+    let revisions = revisions(page);
     let keys = match page.scope_keys {
         KeysPage {
             primary: Some(primary),

@@ -144,7 +144,8 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
          --primary-endpoints, which have changed places. Once that is in sync, `etcd-syncer switch` with \
          the same ones moves clients back.",
         if report.is_aligned {
-            "It keeps the primary's revisions: clients can be moved back without noticing."
+            "It keeps the primary's revisions: `etcd-syncer switch --dry-run` will say what clients \
+             notice when they are moved back."
         } else {
             "It has revisions of its own: when clients are moved back, their watches begin anew, and \
              locks must be acquired again."

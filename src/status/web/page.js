@@ -119,8 +119,13 @@ function details(status) {
   if (status.phase === "streaming" && !isOfNothing) {
     const owed = revision.primary - revision.standby;
     const later = owed > 0 ? `, once ${count(owed, "revision")} are made up for` : "";
+    const [first, last] = revision.merged ?? [];
+    const merged = last >= revision.primary_compact
+      ? `are told "compacted" up to revision ${last}: revisions between ${first} and there were merged`
+      : "go on with their watches; keys of merged revisions get a new one";
+    const aligned = revision.merged ? merged : `notice nothing${later}`;
     rows.push(["Clients after a switch-over", revision.is_aligned
-      ? `notice nothing${later}` : "open their watches anew: the standby has revisions of its own"]);
+      ? aligned : "open their watches anew: the standby has revisions of its own"]);
   }
   for (const { link, expires, alarm, is_verified: isVerified } of status.certificates) {
     const until = expires ? `certificates good until ${day(expires, "numeric")}` : "encrypted";

@@ -44,7 +44,7 @@ pub struct Report {
     pub revisions: usize,
     pub keys_written: usize,
     pub keys_deleted: usize,
-    /// The standby keeps the primary's revisions, so that clients can be moved without noticing.
+    /// The standby keeps the primary's revisions.
     pub is_aligned: bool,
     pub users_without_password: Vec<String>,
     /// Somebody writes to it who is no syncer.
