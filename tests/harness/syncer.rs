@@ -17,6 +17,8 @@ use super::poll::{Fatal, eventually};
 use super::ports::free_port;
 use super::process::Process;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_etcd-syncer");
+
 /// Where a [`Syncer`] runs.
 #[derive(Clone, Debug)]
 pub struct Host {
@@ -52,6 +54,7 @@ impl Host {
 /// How a [`Syncer`] is to be started.
 #[derive(Debug)]
 pub struct SyncerBuilder {
+    program: String,
     primary_peer_urls: Vec<String>,
     standby_endpoints: Vec<String>,
     stream: String,
@@ -93,6 +96,13 @@ impl SyncerBuilder {
     #[must_use]
     pub fn on(mut self, host: Host) -> Self {
         self.host = host;
+        self
+    }
+
+    /// Another binary than the one under test, until [`Syncer::upgrade`].
+    #[must_use]
+    pub fn program(mut self, path: String) -> Self {
+        self.program = path;
         self
     }
 
@@ -152,7 +162,7 @@ impl SyncerBuilder {
 
     fn run(&self) -> Result<Process> {
         let (peer_url, listen_url) = (self.peer_url(), self.listen_url());
-        let mut command = self.host.command(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let mut command = self.host.command(&self.program);
         command
             .arg("run")
             .args(["--primary-peer-urls", &self.primary_peer_urls.join(",")])
@@ -211,6 +221,7 @@ impl Syncer {
             envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
         }
         Ok(SyncerBuilder {
+            program: PROGRAM.to_owned(),
             primary_peer_urls: primary.peer_urls(),
             standby_endpoints: standby.client_endpoints(),
             stream: STREAM.to_owned(),
@@ -246,6 +257,15 @@ impl Syncer {
         args: impl IntoIterator<Item = S>,
     ) -> Result<()> {
         self.settings.args = args.into_iter().map(Into::into).collect();
+        self.respawn()
+    }
+
+    /// As [`Syncer::respawn`], with the binary under test.
+    ///
+    /// # Errors
+    /// If it can't be killed or run.
+    pub fn upgrade(&mut self) -> Result<()> {
+        PROGRAM.clone_into(&mut self.settings.program);
         self.respawn()
     }
 
