@@ -4,7 +4,8 @@
 //! writes while users change, clients of the official library and of Kubernetes that are moved, a
 //! control plane and a loaded primary that are lost, comparisons of both clusters under load, a
 //! process that is killed a hundred times, two replicas that take over from each other as often, cut
-//! links, and certificates that are renewed.
+//! links, certificates that are renewed, recorded clients across moves, and upgrades from released
+//! versions.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,6 +23,7 @@ mod clients;
 mod costs;
 mod delays;
 mod harmless;
+mod judge;
 mod kills;
 mod kubernetes;
 mod ledger;

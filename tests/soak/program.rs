@@ -12,6 +12,17 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 pub(crate) const ANSWERS_WITHIN: Duration = Duration::from_secs(240);
 
+/// Runs `go` in a folder below `tests/soak`.
+pub(crate) async fn go(folder: &str, args: &[&str]) -> Result<()> {
+    let soak = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/soak");
+    let mut go = Command::new("go");
+    go.args(args).env("CGO_ENABLED", "0");
+    go.current_dir(soak.join(folder));
+    let status = go.status().await.context("run go")?;
+    ensure!(status.success(), "go {args:?}: {status}");
+    Ok(())
+}
+
 #[derive(Debug)]
 pub(crate) struct Program {
     _child: Child,
@@ -24,14 +35,8 @@ impl Program {
     pub(crate) async fn start(module: &str, args: &[String]) -> Result<Self> {
         // Go leaves it as it is if nothing has changed.
         let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(module.replace('/', "-"));
-        let mut go = Command::new("go");
-        go.args(["build", "-trimpath", "-o"]).arg(&program).arg(".");
-        go.env("CGO_ENABLED", "0");
-        go.current_dir(
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/soak").to_owned() + "/" + module,
-        );
-        let built = go.status().await.context("run go")?;
-        ensure!(built.success(), "go build: {built}");
+        let output = program.to_str().context("a path in UTF-8")?;
+        go(module, &["build", "-trimpath", "-o", output]).await?;
 
         let mut command = Command::new(program);
         command.args(args).kill_on_drop(true);

@@ -7,15 +7,17 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"etcd-syncer/clients/forwarder"
 )
 
 // world is all clients of one address.
 type world struct {
 	ctx     context.Context
 	access  access
-	address *forwarder
-	watches *forwarder       // A second one, for those that fall behind.
-	direct  *clientv3.Client // To the primary, whatever becomes of the address.
+	address *forwarder.Forwarder
+	watches *forwarder.Forwarder // A second one, for those that fall behind.
+	direct  *clientv3.Client     // To the primary, whatever becomes of the address.
 	client  *clientv3.Client
 	bursts  int
 	moved   time.Time
@@ -41,20 +43,20 @@ type report struct {
 func begin(ctx context.Context, access access, primary string) (*world, error) {
 	w := &world{ctx: ctx, access: access}
 	var err error
-	if w.address, err = newForwarder(primary); err != nil {
+	if w.address, err = forwarder.New(primary); err != nil {
 		return nil, err
 	}
-	if w.watches, err = newForwarder(primary); err != nil {
+	if w.watches, err = forwarder.New(primary); err != nil {
 		return nil, err
 	}
 	if w.direct, err = access.connect(primary); err != nil {
 		return nil, err
 	}
-	connect := func() (*clientv3.Client, error) { return access.connect(w.address.address()) }
+	connect := func() (*clientv3.Client, error) { return access.connect(w.address.Address()) }
 	if w.client, err = connect(); err != nil {
 		return nil, err
 	}
-	watching, err := access.connect(w.watches.address())
+	watching, err := access.connect(w.watches.Address())
 	if err != nil {
 		return nil, err
 	}
@@ -93,14 +95,14 @@ func (w *world) burst(count int) error {
 
 // cut leaves the watches behind what happens from now on.
 func (w *world) cut() {
-	w.watches.move("")
+	w.watches.Move("")
 }
 
 func (w *world) move(standby string) error {
 	w.happened = w.history(w.direct, 1)
 	w.orphaned.die()
-	w.address.move(standby)
-	w.watches.move(standby)
+	w.address.Move(standby)
+	w.watches.Move(standby)
 	w.moved = time.Now()
 	return nil
 }

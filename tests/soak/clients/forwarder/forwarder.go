@@ -1,4 +1,5 @@
-package main
+// Package forwarder gives clients one address whose target can change.
+package forwarder
 
 import (
 	"io"
@@ -6,28 +7,30 @@ import (
 	"sync"
 )
 
-// forwarder is the one address that clients know. Where it leads can change.
-type forwarder struct {
+// Forwarder is a TCP proxy on loopback.
+type Forwarder struct {
 	listener net.Listener
 	mu       sync.Mutex
-	target   string // Nobody is let through if it is empty.
+	target   string // Connections are closed if it is empty.
 	open     map[net.Conn]bool
 }
 
-func newForwarder(target string) (*forwarder, error) {
+// New listens on a free port.
+func New(target string) (*Forwarder, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	f := &forwarder{listener: listener, target: target, open: map[net.Conn]bool{}}
+	f := &Forwarder{listener: listener, target: target, open: map[net.Conn]bool{}}
 	go f.serve()
 	return f, nil
 }
 
-func (f *forwarder) address() string { return f.listener.Addr().String() }
+// Address is the host and port for clients.
+func (f *Forwarder) Address() string { return f.listener.Addr().String() }
 
-// move ends all connections; new ones lead to target.
-func (f *forwarder) move(target string) {
+// Move closes all connections; new ones lead to target.
+func (f *Forwarder) Move(target string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.target = target
@@ -37,7 +40,7 @@ func (f *forwarder) move(target string) {
 	clear(f.open)
 }
 
-func (f *forwarder) serve() {
+func (f *Forwarder) serve() {
 	for {
 		conn, err := f.listener.Accept()
 		if err != nil {
@@ -47,7 +50,7 @@ func (f *forwarder) serve() {
 	}
 }
 
-func (f *forwarder) forward(conn net.Conn) {
+func (f *Forwarder) forward(conn net.Conn) {
 	defer conn.Close()
 	f.mu.Lock()
 	target := f.target

@@ -1,0 +1,84 @@
+// Judge runs clients that record their requests and watches while they are moved between clusters,
+// and checks the record for lost writes, stale reads, and missed or repeated events.
+//
+//	judge PRIMARY
+//
+// takes these lines on stdin, in this order for each move, and answers each with one line of JSON:
+//
+//	begin                   start the clients, at some 80 requests a second
+//	burst DURATION          run them at full speed for so long (optional)
+//	move STANDBY [REVISION] move them; a promotion has reported the writes after REVISION as lost
+//	verdict                 stop them and check the record; both clusters must answer
+//
+// A cluster is trusted for the revisions that it made while it served the clients.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"log"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+func main() {
+	if len(os.Args) != 2 {
+		log.Fatal("usage: judge PRIMARY")
+	}
+	session, err := newSession(os.Args[1])
+	if err != nil {
+		log.Fatal(err)
+	}
+	answer("ready")
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Scan() {
+		result, err := execute(session, lines.Text())
+		if err != nil {
+			log.Fatalf("%s: %v", lines.Text(), err)
+		}
+		answer(result)
+	}
+	if err := lines.Err(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func answer(result any) {
+	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func execute(s *session, line string) (any, error) {
+	verb, argument, _ := strings.Cut(line, " ")
+	running := s.traffic != nil
+	switch {
+	case verb == "begin" && !running:
+		s.begin()
+		return "done", nil
+	case verb == "burst" && running:
+		duration, err := time.ParseDuration(argument)
+		if err != nil {
+			return nil, err
+		}
+		s.traffic.burst(duration)
+		return "done", nil
+	case verb == "move" && running:
+		standby, revision, lossy := strings.Cut(argument, " ")
+		if !lossy {
+			return "done", s.move(standby, math.MaxInt64)
+		}
+		kept, err := strconv.ParseInt(revision, 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		return "done", s.move(standby, kept)
+	case verb == "verdict" && s.standby != "":
+		return s.verdict()
+	}
+	return nil, errors.New("unknown command, or out of order")
+}
