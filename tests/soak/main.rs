@@ -32,6 +32,7 @@ mod network;
 mod partitions;
 mod program;
 mod registry;
+mod released;
 mod repairs;
 mod revision_costs;
 mod sizes;

@@ -1,0 +1,95 @@
+//! Upgrades from the binary of a released version, under load. No test builds one, so these run only
+//! on request:
+//!
+//! ```sh
+//! ETCD_SYNCER_TEST_OLD_BINARY=/path/to/etcd-syncer \
+//!   cargo test --release --test soak released:: -- --ignored --test-threads=1 --nocapture
+//! ```
+
+mod leases;
+mod neighbours;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, Txn, TxnOp};
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, eventually};
+
+const SOON: Duration = Duration::from_secs(300);
+const WRITERS: u32 = 10;
+const WRITES_PER_SECOND: u32 = 500;
+
+/// A primary and a standby. The standby syncs its disk, which is most of the cost of a revoke.
+async fn clusters() -> Result<(Cluster, Cluster)> {
+    let builder = || Cluster::builder(Version::V3_6);
+    tokio::try_join!(builder().no_fsync().start(), builder().start())
+}
+
+fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
+    const VARIABLE: &str = "ETCD_SYNCER_TEST_OLD_BINARY";
+    let program = std::env::var(VARIABLE).context(VARIABLE)?;
+    Ok(Syncer::builder(primary, standby)?.program(program))
+}
+
+/// Waits until the standby has a write that the primary takes now.
+async fn catch_up(primary: &Cluster, standby: &Cluster) -> Result<()> {
+    let key = format!("marker/{}", fastrand::u64(..));
+    primary.client().await?.put(key.as_str(), "", None).await?;
+    let mut client = standby.client().await?;
+    eventually("the standby has caught up", SOON, async || {
+        ensure!(
+            client.get(key.as_str(), None).await?.count() == 1,
+            "no {key}"
+        );
+        Ok(())
+    })
+    .await
+}
+
+/// A steady load. Each write creates a key that stays, so no later write hides its loss.
+struct Writers {
+    tasks: JoinSet<Result<u64>>,
+    stop: CancellationToken,
+}
+
+impl Writers {
+    async fn start(primary: &Cluster) -> Result<Self> {
+        let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
+        let client = primary.client().await?;
+        for writer in 0..WRITERS {
+            tasks.spawn(write(client.clone(), writer, stop.clone()));
+        }
+        Ok(Self { tasks, stop })
+    }
+
+    /// Returns the number of writes.
+    async fn stop(self) -> Result<u64> {
+        self.stop.cancel();
+        self.tasks.join_all().await.into_iter().sum()
+    }
+}
+
+async fn write(mut client: Client, writer: u32, stop: CancellationToken) -> Result<u64> {
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) * WRITERS / WRITES_PER_SECOND);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut count = 0;
+    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        let stored = stored_key(fastrand::u32(..10_000));
+        let change = match count % 5 {
+            0 => TxnOp::delete(stored, None),
+            _ => TxnOp::put(stored, count.to_string(), None),
+        };
+        let new = TxnOp::put(format!("written/{writer}/{count}"), "", None);
+        client.txn(Txn::new().and_then([new, change])).await?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+fn stored_key(number: u32) -> String {
+    format!("stored/{number:06}")
+}
