@@ -71,7 +71,7 @@ async fn standby_with_events(events: &[(usize, Event)]) -> Way {
     way
 }
 
-async fn promote(way: &Way) -> Result<Opened, Fatal> {
+pub(super) async fn promote(way: &Way) -> Result<Opened, Fatal> {
     promote_after(way, PRIMARY).await
 }
 
