@@ -5,20 +5,22 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use etcd_syncer::etcd::ids::LeaseId;
+use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::exit::Halt;
 use etcd_syncer::ledger::Sizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder};
+use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, Promotion, Step};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replay::offline::{MemberDir, Recovery};
 use etcd_syncer::replica::{Revisions, resync};
 
+use super::primary::Primary;
 use super::process::{self, Process, STREAM, Setup};
-use super::stream;
 use super::way::{Counted, Way};
+use super::{promotion, stream};
 use crate::fast::fake_standby::{FakeStandby, Kept};
+use crate::fast::requests::{log, put};
 
 const WITH_LEASES: &str = "61993ad";
 const LEASELESS: &str = "39c31c0";
@@ -130,6 +132,87 @@ async fn a_running_process_of_an_older_release_ends() {
     assert!(Halt::new(ended.exit(), &ended).ends_process(), "{ended}");
     let run = stream::going_on(standby, "superseded").await;
     stream::check_end(&run).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_without_leases_goes_on_from_every_phase() {
+    for (phase, is_whole, is_by_content) in [
+        ("first-contact", true, false),
+        ("following", true, false),
+        ("following-aligned", true, false),
+        ("awaiting-resync", false, true),
+        ("installing-by-ledger", false, false),
+        ("installing-by-content", false, true),
+        ("rejoined", false, false),
+    ] {
+        let standby = stored(LEASELESS, phase);
+        let index = checkpoint(&standby).index;
+        drop(process::take(standby.clone()).await.unwrap());
+        let found = checkpoint(&standby);
+        let found = (found.index, found.is_whole(), found.is_by_content());
+        assert_eq!(found, (index, is_whole, is_by_content), "{phase}");
+        let run = stream::going_on(standby, phase).await;
+        stream::check_end(&run).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_aligned_standby_stays_aligned() {
+    const DATABASE: u64 = 20;
+    const STORED_UP_TO: u64 = 790;
+    const END: u64 = 830;
+    let puts = (0..END).map(|number| put(&(number % 10).to_string(), &number.to_string(), 0));
+    let primary = Primary::new(log(puts), &[DATABASE]);
+    for (phase, from, to) in [
+        ("installing-by-revisions", DATABASE, DATABASE + 40),
+        ("merged", STORED_UP_TO, END),
+    ] {
+        let way = Way::new(stored(LEASELESS, phase), Counted::Writes, []);
+        let setup = Setup {
+            sizes: Sizes::default(),
+            at_a_time: 4,
+            revisions: Revisions::Same,
+        };
+        let mut process = Process::begin(way.clone(), setup).await;
+        if from == DATABASE {
+            process.install(primary.database(DATABASE)).await;
+        }
+        process.stream(primary.entries(RaftIndex(from), to)).await;
+        assert!(process.checkpoint().aligned, "{phase}");
+        let (standby, expected) = (way.keys.state(), primary.at(RaftIndex(to)));
+        for (key, meta) in expected.state.keys() {
+            let kept = &standby.keys[key];
+            assert_eq!(kept.value, expected.content[key], "{phase}");
+            assert_eq!(kept.modified, meta.modified.0, "{phase}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_is_finished_from_every_step() {
+    assert!(checkpoint(&stored(LEASELESS, "frozen")).frozen.is_some());
+    for (release, phase) in [
+        (WITH_LEASES, "following"),
+        (LEASELESS, "frozen"),
+        (LEASELESS, "promotion-fenced"),
+        (LEASELESS, "promotion-granted"),
+        (LEASELESS, "promotion-attached"),
+        (LEASELESS, "promotion-open"),
+    ] {
+        let way = Way::new(stored(release, phase), Counted::Writes, []);
+        promotion::promote(&way).await.unwrap();
+        let opened = stored(LEASELESS, "promotion-open");
+        let standby = way.keys.state();
+        assert_eq!(standby.leases, opened.state().leases, "{phase}");
+        let leases = ["a", "b", "c", "i"].map(|key| standby.keys[key.as_bytes()].lease.0);
+        assert_eq!(leases, [2, 2, 1, 0], "{phase}");
+        let record = &standby.keys[&reserved::promotion_key(STREAM)].value;
+        assert_eq!(
+            Promotion::decode(record).unwrap().step,
+            Step::Open,
+            "{phase}"
+        );
+    }
 }
 
 /// What a release captured brings an empty standby to the keys that the primary had at the end.
