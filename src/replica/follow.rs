@@ -188,9 +188,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.write_next(*batch, alignment, stop).await?;
                 *due = Due::after_write();
                 input.durable.send_replace(self.checkpoint.index);
-                // A busy primary leaves no idle moment for that.
-                if is_open && self.is_owing() && self.pipeline.queued() == 0 {
-                    self.pay_some(stop).await?;
+                if is_open && self.pipeline.queued() == 0 {
+                    self.between_batches(stop).await?;
                 }
                 Ok(())
             }
@@ -213,6 +212,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.wait(input, due, stop).await
             }
         }
+    }
+
+    /// A share of the work of idle moments, as a busy primary leaves none.
+    async fn between_batches(&mut self, stop: &CancellationToken) -> Result<(), End> {
+        if self.is_owing() {
+            self.pay_some(stop).await?;
+        }
+        self.end_former(stop).await
     }
 
     async fn end_former(&mut self, stop: &CancellationToken) -> Result<(), End> {
