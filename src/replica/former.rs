@@ -1,10 +1,12 @@
-//! Ends leases that release 61993ad left in the standby, while there is nothing else to do. IO.
+//! Revokes the leases that release 61993ad left in the standby. IO.
 //!
-//! They have the ids of the primary's leases and a TTL of their own, so a promotion must end each
-//! one before it can grant it, and etcd syncs its disk for each. Here they are in nobody's way.
+//! They have the ids of the primary's leases and a TTL of their own. etcd cannot change a TTL, so a
+//! promotion must revoke each one before it can grant it, and etcd commits to its disk for each
+//! revoke, however many are in flight. The stream does that work ahead: while it is idle, and after
+//! each batch that leaves no backlog.
 //!
-//! One is ended at a time, as a revoke has no guard: only a copy of it that arrives after a
-//! promotion could do harm, and there is never more than one on its way.
+//! It revokes one at a time, as a revoke has no guard: one that arrives after a promotion would
+//! delete the keys of a live lease.
 
 use super::Replica;
 use super::standby::{Leases, Standby};
@@ -14,8 +16,7 @@ use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Finds what may be such leases. In a standby with clients of its own they are left to run
-    /// out.
+    /// Lists the candidates. In a standby with clients of its own they are left to expire.
     pub(super) async fn find_former_leases(&mut self) {
         if *self.options.scope.prefixes() != Prefixes::default() || self.state().leases().len() == 0
         {
@@ -24,6 +25,12 @@ impl<S: Standby + Leases> Replica<S> {
         match self.writer.standby().granted().await {
             Ok(mut granted) => {
                 granted.retain(|lease| self.state().lease(*lease).is_some());
+                if !granted.is_empty() {
+                    tracing::info!(
+                        leases = granted.len(),
+                        "looking for leases of an older release"
+                    );
+                }
                 self.former = granted;
             }
             Err(failure) => {
@@ -32,7 +39,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    /// Ends the next one.
+    /// Revokes the next one, if any is left.
     pub(super) async fn end_former_lease(&mut self) -> Result<(), writer::Error> {
         let Some(lease) = self.former.pop() else {
             return Ok(());

@@ -3,6 +3,7 @@
 //! Up to 61993ad keys had leases, which nobody renews any more.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
@@ -14,6 +15,7 @@ use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replay::offline::{MemberDir, Recovery};
 use etcd_syncer::replica::{Revisions, resync};
+use tokio::time::sleep;
 
 use super::primary::Primary;
 use super::process::{self, Process, STREAM, Setup};
@@ -98,6 +100,25 @@ async fn every_key_leaves_its_lease_and_the_stream_goes_on() {
         let run = stream::going_on(standby, phase).await;
         stream::check_end(&run).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stream_revokes_old_leases_but_not_those_of_a_switch_over() {
+    let standby = stored(WITH_LEASES, "following");
+    let granted = stored(LEASELESS, "promotion-granted").state().leases[&LeaseId(1)];
+    standby.state().leases.insert(LeaseId(1), granted);
+    assert_eq!(standby.state().leases.len(), 2);
+    let setup = Setup {
+        sizes: Sizes::default(),
+        at_a_time: 1,
+        revisions: Revisions::Any,
+    };
+    let way = Way::new(standby.clone(), Counted::Writes, []);
+    let mut process = Process::begin(way, setup).await;
+    process
+        .stream_until(Vec::new(), sleep(Duration::from_secs(1)))
+        .await;
+    assert_eq!(standby.state().leases, [(LeaseId(1), granted)].into());
 }
 
 /// A process may end at any point of it; and keys may have gone with a lease that ran out before.
