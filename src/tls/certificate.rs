@@ -43,6 +43,10 @@ impl Certificate {
     /// Reads one certificate; none if it is malformed.
     pub(super) fn read(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
+        Self::of(&certificate)
+    }
+
+    pub(super) fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
         let names = certificate.subject_alternative_name().ok()?;
         let names = names.map_or(&[][..], |names| &names.value.general_names);
         Some(Self {
@@ -54,6 +58,28 @@ impl Certificate {
             not_after: time(certificate.validity().not_after),
             hosts: names.iter().filter_map(host).collect(),
         })
+    }
+
+    /// Whether it names this host name or address. As in Go, the common name does not count, and
+    /// `*` stands for exactly the first label.
+    pub(super) fn is_for(&self, host: &str) -> bool {
+        let wanted_address = host.parse::<IpAddr>().ok();
+        let name = host.strip_suffix('.').unwrap_or(host);
+        self.hosts
+            .iter()
+            .any(|named| match (named, wanted_address) {
+                (Host::Address(named), Some(wanted)) => {
+                    named.to_canonical() == wanted.to_canonical()
+                }
+                (Host::Name(named), None) => match named
+                    .strip_prefix("*.")
+                    .zip(name.split_once('.'))
+                {
+                    Some((parent, (_, wanted))) => parent.eq_ignore_ascii_case(wanted),
+                    None => named.eq_ignore_ascii_case(name) || named.eq_ignore_ascii_case(host),
+                },
+                _ => false,
+            })
     }
 
     /// When to warn of its end: a tenth of its lifetime before, and two weeks at most.
@@ -72,25 +98,30 @@ pub(super) fn without_zeros(serial: &[u8]) -> &[u8] {
     serial.get(zeros..).unwrap_or_default()
 }
 
+/// Of several common names, Go uses the last.
 fn common_name(name: &X509Name<'_>) -> Option<String> {
-    let first = name.iter_common_name().next()?;
-    first.as_str().ok().map(str::to_owned)
+    let last = name.iter_common_name().last()?;
+    last.as_str().ok().map(str::to_owned)
 }
 
+/// Limited to the years 1970 to 9999, which can be printed.
 fn time(time: ASN1Time) -> SystemTime {
+    const END_OF_9999: u64 = 253_402_300_799;
     let seconds = u64::try_from(time.timestamp()).unwrap_or(0);
-    UNIX_EPOCH + Duration::from_secs(seconds)
+    UNIX_EPOCH + Duration::from_secs(seconds.min(END_OF_9999))
+}
+
+pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "all others are no hosts")]
 fn host(name: &GeneralName<'_>) -> Option<Host> {
     match name {
         GeneralName::DNSName(name) => Some(Host::Name((*name).to_owned())),
-        GeneralName::IPAddress(bytes) => {
-            let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-            let address = address.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-            address.ok().map(Host::Address)
-        }
+        GeneralName::IPAddress(bytes) => address(bytes).map(Host::Address),
         _ => None,
     }
 }

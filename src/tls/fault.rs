@@ -44,8 +44,19 @@ pub enum Fault {
         allowed: Vec<String>,
         found: String,
     },
-    /// Whatever else the library finds.
+    /// A CA in its chain has a fault.
+    Ca {
+        name: String,
+        fault: Box<Fault>,
+    },
+    /// A rarer fault, as a clause.
     Unusable(String),
+}
+
+impl Fault {
+    pub(super) fn unusable(why: impl fmt::Display) -> Self {
+        Self::Unusable(why.to_string())
+    }
 }
 
 impl fmt::Display for Fault {
@@ -93,6 +104,7 @@ impl fmt::Display for Fault {
                 "is for {found}, and {option} lets in only {}",
                 allowed.join(", ")
             ),
+            Self::Ca { name, fault } => write!(f, "depends on the CA {name:?}, which {fault}"),
             Self::Unusable(why) => write!(f, "cannot be used: {why}"),
         }
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -13,9 +12,10 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::certificate::{Certificate, without_zeros};
+use super::key;
 use super::link::{Link, Pair, Settings};
-use super::provider;
 use super::trust::{Revoked, Trust};
+use super::x509::Parsed;
 
 /// Why the files of a link cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -165,12 +165,26 @@ fn malformed(error: &pem::Error) -> &'static str {
     }
 }
 
+/// PEM in which every block begins a line. `cat` joins files that lack a final newline into one
+/// line, and Windows begins them with a byte-order mark; the library would skip such blocks.
+fn separated(pem: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "");
+    let lines = text.split_inclusive('\n').map(|line| {
+        if line.starts_with("-----END ") {
+            line.replace("-----BEGIN ", "\n-----BEGIN ")
+        } else {
+            line.to_owned()
+        }
+    });
+    lines.collect::<String>().into_bytes()
+}
+
 fn certificates(
     option: &'static str,
     path: &Path,
     bytes: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
     let found = found.map_err(|error| content(option, path, malformed(&error)))?;
     if found.is_empty() {
         return Err(content(option, path, "it holds no certificate in PEM"));
@@ -196,7 +210,7 @@ impl Own {
         let certificate =
             Certificate::read(&der).ok_or_else(|| failed("it cannot be read back".to_owned()))?;
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let key = CertifiedKey::from_der(vec![der], key, &provider());
+        let key = key::certified(vec![der], key);
         Ok(Self {
             name: "our certificate, which was generated at the start,".to_owned(),
             certificate,
@@ -215,16 +229,17 @@ impl Own {
         let certificate = chain.first().and_then(Certificate::read);
         let certificate = certificate
             .ok_or_else(|| content(options.cert, &pair.cert, "it is no X.509 certificate"))?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| {
+        let key = PrivateKeyDer::from_pem_slice(&separated(key)).map_err(|_| {
             let why = "it holds no private key in PEM, or one that is encrypted";
             content(options.key, &pair.key, why)
         })?;
-        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
-            let why = if matches!(error, rustls::Error::InconsistentKeys(_)) {
-                let (option, path) = (options.cert, pair.cert.display());
-                format!("it is not the key of {option} {path}")
-            } else {
-                "it is no RSA, ECDSA or Ed25519 key that can be used".to_owned()
+        let key = key::certified(chain, key).map_err(|error| {
+            let why = match error {
+                key::Error::Mismatch => {
+                    let (option, path) = (options.cert, pair.cert.display());
+                    format!("it is not the key of {option} {path}")
+                }
+                key::Error::Unsupported => error.to_string(),
             };
             content(options.key, &pair.key, why)
         })?;
@@ -239,19 +254,24 @@ impl Own {
 fn trust(
     settings: &Settings,
     path: &Path,
-    certificates: Vec<CertificateDer<'static>>,
+    roots: Vec<CertificateDer<'static>>,
     revoked: Option<&[u8]>,
 ) -> Result<Trust, Error> {
     let option = settings.link.options().trusted_ca;
-    let mut roots = RootCertStore::empty();
-    // As elsewhere, a bundle may hold some that are of no use here.
-    let (usable, _) = roots.add_parsable_certificates(certificates);
-    if usable == 0 {
+    // A bundle may hold some that are of no use here.
+    let malformed = roots
+        .iter()
+        .filter(|der| Parsed::new(der).is_none())
+        .count();
+    if malformed == roots.len() {
         return Err(content(
             option,
             path,
             "none of its certificates can be a CA",
         ));
+    }
+    if malformed > 0 {
+        tracing::warn!(option, path = %path.display(), malformed, "ignored malformed CAs");
     }
     let revoked = match (&settings.revoked, revoked) {
         (Some(path), Some(bytes)) => Revoked {
@@ -260,19 +280,19 @@ fn trust(
         },
         _ => Revoked::default(),
     };
-    Trust::new(
+    Ok(Trust {
         roots,
-        format!("{option} {}", path.display()),
+        trusted: format!("{option} {}", path.display()),
         revoked,
-        settings.allowed_names.clone(),
-        settings.allowed_hosts.clone(),
-    )
-    .map_err(|_| content(option, path, "its certificates cannot be used as CAs"))
+        allowed_names: settings.allowed_names.clone(),
+        allowed_hosts: settings.allowed_hosts.clone(),
+    })
 }
 
 /// Serial numbers in revocation lists, which may be in PEM or not.
 fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(bytes).collect();
+    let lists: Result<Vec<_>, _> =
+        CertificateRevocationListDer::pem_slice_iter(&separated(bytes)).collect();
     let mut lists = lists.map_err(|error| content(REVOKED, path, malformed(&error)))?;
     if lists.is_empty() {
         lists.push(bytes.into());

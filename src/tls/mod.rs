@@ -17,6 +17,7 @@ mod fault;
 mod files;
 mod guard;
 mod handshake;
+mod key;
 mod link;
 mod ours;
 mod port;
@@ -26,6 +27,7 @@ mod stream;
 mod target;
 mod trust;
 mod verifier;
+mod x509;
 
 pub use error::Error;
 pub use files::{Error as FilesError, shown as shown_path};

@@ -50,7 +50,7 @@ impl Material {
             (Role::Server, _) => return None,
         };
         let fault = trust.check(&own.key.cert, presenter, now).err()?;
-        (!matches!(fault, Fault::UnknownCa { .. })).then_some(fault)
+        (!matches!(fault, Fault::UnknownCa { .. } | Fault::Ca { .. })).then_some(fault)
     }
 }
 

@@ -6,32 +6,23 @@
 //! `listener_tls.go` checkCRL: a serial number in the list is enough, whoever signed it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use rustls::client::danger::ServerCertVerifier as _;
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, RootCertStore};
+use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::certificate::{Certificate, Role};
 use super::fault::Fault;
-use super::provider;
+use super::x509::{self, Parsed, Rules};
 
 /// Whose certificates are accepted.
 #[derive(Debug)]
 pub(super) struct Trust {
-    servers: Arc<WebPkiServerVerifier>,
-    clients: Arc<dyn ClientCertVerifier>,
+    pub(super) roots: Vec<CertificateDer<'static>>,
     /// The file with the CAs and its option, as messages name them.
-    trusted: String,
-    revoked: BTreeSet<Vec<u8>>,
-    /// The same of revoked serial numbers.
-    list: String,
-    allowed_names: Vec<String>,
-    allowed_hosts: Vec<String>,
+    pub(super) trusted: String,
+    pub(super) revoked: Revoked,
+    pub(super) allowed_names: Vec<String>,
+    pub(super) allowed_hosts: Vec<String>,
 }
 
 /// Who presents a certificate.
@@ -50,30 +41,6 @@ pub(super) struct Revoked {
 }
 
 impl Trust {
-    /// Accepts what one of `roots` has signed.
-    pub(super) fn new(
-        roots: RootCertStore,
-        trusted: String,
-        revoked: Revoked,
-        allowed_names: Vec<String>,
-        allowed_hosts: Vec<String>,
-    ) -> Result<Self, rustls::server::VerifierBuilderError> {
-        let roots = Arc::new(roots);
-        let servers = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
-        // Without hints a client presents whatever it has, so that we can say what is wrong with
-        // it.
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider());
-        Ok(Self {
-            servers: servers.build()?,
-            clients: clients.clear_root_hint_subjects().build()?,
-            trusted,
-            revoked: revoked.serials,
-            list: revoked.list,
-            allowed_names,
-            allowed_hosts,
-        })
-    }
-
     /// Checks a certificate and those of its signers, which follow it.
     pub(super) fn check(
         &self,
@@ -81,44 +48,48 @@ impl Trust {
         presenter: Presenter<'_>,
         now: SystemTime,
     ) -> Result<(), Fault> {
-        let (leaf, signers) = chain.split_first().ok_or_else(malformed)?;
-        let certificate = Certificate::read(leaf).ok_or_else(malformed)?;
-        let unix = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let signed = match presenter {
-            Presenter::Client => {
-                let signed = self.clients.verify_client_cert(leaf, signers, unix);
-                signed.map(drop)
-            }
-            Presenter::Server(host) => {
-                let servers = &self.servers;
-                let signed = servers.verify_server_cert(leaf, signers, host, &[], unix);
-                signed.map(drop)
-            }
+        let chain: Option<Vec<_>> = chain.iter().map(|der| Parsed::new(der)).collect();
+        let chain = chain.ok_or_else(malformed)?;
+        let (leaf, intermediates) = chain.split_first().ok_or_else(malformed)?;
+        let roots: Vec<_> = self
+            .roots
+            .iter()
+            .filter_map(|der| Parsed::new(der))
+            .collect();
+        let rules = Rules {
+            roots: &roots,
+            trusted: &self.trusted,
+            role: match presenter {
+                Presenter::Client => Role::Client,
+                Presenter::Server(_) => Role::Server,
+            },
+            now,
         };
-        signed.map_err(|error| self.fault(&error, &certificate, presenter, now))?;
-        self.check_revoked(chain)?;
-        self.check_allowed(leaf, &certificate)
+        x509::verify(leaf, intermediates, &rules)?;
+        if let Presenter::Server(host) = presenter
+            && !leaf.summary.is_for(&host.to_str())
+        {
+            return Err(Fault::WrongHost {
+                wanted: host.to_str().into_owned(),
+                named: leaf.summary.hosts.clone(),
+            });
+        }
+        self.check_revoked(&chain)?;
+        self.check_allowed(&leaf.summary)
     }
 
-    fn check_revoked(&self, chain: &[CertificateDer<'_>]) -> Result<(), Fault> {
-        if self.revoked.is_empty() {
-            return Ok(());
-        }
-        let mut serials = chain.iter().filter_map(Certificate::read);
-        match serials.find(|certificate| self.revoked.contains(&certificate.serial)) {
+    fn check_revoked(&self, chain: &[Parsed<'_>]) -> Result<(), Fault> {
+        let mut serials = chain.iter().map(|link| &link.summary.serial);
+        match serials.find(|serial| self.revoked.serials.contains(*serial)) {
             None => Ok(()),
-            Some(Certificate { serial, .. }) => {
-                let list = self.list.clone();
-                Err(Fault::Revoked { serial, list })
-            }
+            Some(serial) => Err(Fault::Revoked {
+                serial: serial.clone(),
+                list: self.revoked.list.clone(),
+            }),
         }
     }
 
-    fn check_allowed(
-        &self,
-        leaf: &CertificateDer<'_>,
-        certificate: &Certificate,
-    ) -> Result<(), Fault> {
+    fn check_allowed(&self, certificate: &Certificate) -> Result<(), Fault> {
         let refusal = |option, allowed: &[String], found| {
             let allowed = allowed.to_vec();
             Fault::NotAllowed {
@@ -132,13 +103,7 @@ impl Trust {
             let (option, found) = ("--peer-cert-allowed-cn", format!("{name:?}"));
             return Err(refusal(option, &self.allowed_names, found));
         }
-        let is_for = |host: &String| {
-            let parsed = ParsedCertificate::try_from(leaf).ok();
-            let host = ServerName::try_from(host.as_str()).ok();
-            parsed
-                .zip(host)
-                .is_some_and(|(parsed, host)| verify_server_name(&parsed, &host).is_ok())
-        };
+        let is_for = |host: &String| certificate.is_for(host);
         if !self.allowed_hosts.is_empty() && !self.allowed_hosts.iter().any(is_for) {
             let option = "--peer-cert-allowed-hostname";
             let found = super::fault::list(&certificate.hosts);
@@ -146,60 +111,8 @@ impl Trust {
         }
         Ok(())
     }
-
-    fn fault(
-        &self,
-        error: &rustls::Error,
-        certificate: &Certificate,
-        presenter: Presenter<'_>,
-        now: SystemTime,
-    ) -> Fault {
-        let rustls::Error::InvalidCertificate(error) = error else {
-            return Fault::Unusable(error.to_string());
-        };
-        #[allow(
-            clippy::wildcard_enum_match_arm,
-            reason = "the library's enum grows, and its own words do for what is rare"
-        )]
-        match error {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => Fault::Expired {
-                at: certificate.not_after,
-            },
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                let from = certificate.not_before;
-                Fault::NotYetValid { from, now }
-            }
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => Fault::UnknownCa {
-                issuer: certificate.issuer.clone(),
-                trusted: self.trusted.clone(),
-            },
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-                Fault::WrongHost {
-                    wanted: match presenter {
-                        Presenter::Client => String::new(),
-                        Presenter::Server(host) => host.to_str().into_owned(),
-                    },
-                    named: certificate.hosts.clone(),
-                }
-            }
-            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-                Fault::WrongUsage {
-                    role: match presenter {
-                        Presenter::Client => Role::Client,
-                        Presenter::Server(_) => Role::Server,
-                    },
-                }
-            }
-            other => Fault::Unusable(other.to_string()),
-        }
-    }
-
-    /// What can have signed a signature of the other end.
-    pub(super) fn clients(&self) -> &dyn ClientCertVerifier {
-        self.clients.as_ref()
-    }
 }
 
 fn malformed() -> Fault {
-    Fault::Unusable("it is malformed".to_owned())
+    Fault::unusable("it is malformed")
 }

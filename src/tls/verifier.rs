@@ -7,11 +7,14 @@ use std::time::SystemTime;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme,
+};
 
 use super::fault::Fault;
 use super::files::Material;
 use super::trust::{Presenter, Trust};
+use super::x509::signature::{schemes, verify_handshake};
 
 /// Verifies the other end of one connection.
 #[derive(Debug)]
@@ -49,28 +52,29 @@ impl Verifier {
         let chain: Vec<_> = std::iter::once(leaf).chain(signers).cloned().collect();
         trust
             .check(&chain, presenter, SystemTime::now())
-            .map_err(|fault| {
-                let error = told(&fault);
-                *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
-                error.into()
-            })
+            .map_err(|fault| self.refuse(fault))
     }
 
     /// A signature proves that the other end has the key of its certificate. That is worth nothing
-    /// if any certificate will do, and members with --peer-auto-tls sign in a way that is not known
-    /// here.
-    fn signed(&self, check: impl FnOnce(&dyn ClientCertVerifier) -> Signed) -> Signed {
-        match self.trust() {
-            Some(trust) => check(trust.clients()),
-            None => Ok(HandshakeSignatureValid::assertion()),
+    /// if any certificate will do.
+    fn signed(
+        &self,
+        version: ProtocolVersion,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Signed {
+        if self.trust().is_some() {
+            verify_handshake(leaf, version, signed.scheme, message, signed.signature())
+                .map_err(|error| self.refuse(Fault::unusable(error)))?;
         }
+        Ok(HandshakeSignatureValid::assertion())
     }
 
-    fn schemes(&self) -> Vec<SignatureScheme> {
-        match self.trust() {
-            Some(trust) => trust.clients().supported_verify_schemes(),
-            None => ANY_SCHEME.to_vec(),
-        }
+    fn refuse(&self, fault: Fault) -> rustls::Error {
+        let error = told(&fault);
+        *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
+        error.into()
     }
 }
 
@@ -79,7 +83,7 @@ fn told(fault: &Fault) -> CertificateError {
     match fault {
         Fault::Expired { .. } => CertificateError::Expired,
         Fault::NotYetValid { .. } => CertificateError::NotValidYet,
-        Fault::UnknownCa { .. } => CertificateError::UnknownIssuer,
+        Fault::UnknownCa { .. } | Fault::Ca { .. } => CertificateError::UnknownIssuer,
         Fault::WrongHost { .. } | Fault::WrongAddress { .. } => CertificateError::NotValidForName,
         Fault::WrongUsage { .. } => CertificateError::InvalidPurpose,
         Fault::Revoked { .. } => CertificateError::Revoked,
@@ -89,19 +93,6 @@ fn told(fault: &Fault) -> CertificateError {
 }
 
 type Signed = Result<HandshakeSignatureValid, rustls::Error>;
-
-const ANY_SCHEME: [SignatureScheme; 10] = [
-    SignatureScheme::ECDSA_NISTP256_SHA256,
-    SignatureScheme::ECDSA_NISTP384_SHA384,
-    SignatureScheme::ECDSA_NISTP521_SHA512,
-    SignatureScheme::ED25519,
-    SignatureScheme::RSA_PSS_SHA256,
-    SignatureScheme::RSA_PSS_SHA384,
-    SignatureScheme::RSA_PSS_SHA512,
-    SignatureScheme::RSA_PKCS1_SHA256,
-    SignatureScheme::RSA_PKCS1_SHA384,
-    SignatureScheme::RSA_PKCS1_SHA512,
-];
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
@@ -122,7 +113,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(|library| library.verify_tls12_signature(message, leaf, signature))
+        self.signed(ProtocolVersion::TLSv1_2, message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -131,11 +122,11 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(|library| library.verify_tls13_signature(message, leaf, signature))
+        self.signed(ProtocolVersion::TLSv1_3, message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes()
+        schemes()
     }
 }
 
@@ -144,6 +135,7 @@ impl ClientCertVerifier for Verifier {
         self.trust().is_some()
     }
 
+    /// Without hints a client presents any certificate it has, so that we can name its fault.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -164,7 +156,7 @@ impl ClientCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(|library| library.verify_tls12_signature(message, leaf, signature))
+        self.signed(ProtocolVersion::TLSv1_2, message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -173,10 +165,10 @@ impl ClientCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Signed {
-        self.signed(|library| library.verify_tls13_signature(message, leaf, signature))
+        self.signed(ProtocolVersion::TLSv1_3, message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes()
+        schemes()
     }
 }

@@ -1,6 +1,8 @@
 //! Certificates as two ends of a connection see them.
 
+mod identity;
 mod renewed;
+mod table;
 mod words;
 
 use std::path::{Path, PathBuf};

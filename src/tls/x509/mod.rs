@@ -1,0 +1,166 @@
+//! Verifies certificate chains by the rules of Go, so that we accept the certificates that etcd
+//! accepts. The verifier of rustls has the stricter rules of the web. Pure.
+//!
+//! `x509-parser` parses; `ring` and RustCrypto check signatures. `tests/real/tls/table` compares
+//! the verdicts with those of real etcd.
+//!
+//! # Source
+//! Go 1.26 `crypto/x509/verify.go` Verify, buildChains, isValid, checkChainForKeyUsage; `x509.go`
+//! CheckSignatureFrom.
+
+mod names;
+mod parsed;
+mod policies;
+pub(super) mod signature;
+#[cfg(test)]
+mod tests;
+
+use std::time::SystemTime;
+
+use x509_parser::x509::X509Version;
+
+use super::certificate::Role;
+use super::fault::Fault;
+
+pub(super) use parsed::Parsed;
+
+/// Bounds the work that the other end can cause with a tangle of intermediate CAs.
+const SIGNATURE_CHECKS_MAX: usize = 100;
+
+/// The conditions that a certificate is verified under.
+pub(super) struct Rules<'a> {
+    pub(super) roots: &'a [Parsed<'a>],
+    /// The file of the roots and its option, for messages.
+    pub(super) trusted: &'a str,
+    pub(super) role: Role,
+    pub(super) now: SystemTime,
+}
+
+/// Looks for a valid chain from `leaf` to a root. The intermediates may be in any order.
+pub(super) fn verify<'a>(
+    leaf: &'a Parsed<'a>,
+    intermediates: &'a [Parsed<'a>],
+    rules: &'a Rules<'a>,
+) -> Result<(), Fault> {
+    check_alone(leaf, rules.now)?;
+    check_usage(leaf, rules.role)?;
+    if rules.roots.iter().any(|root| root.der == leaf.der) {
+        return Ok(());
+    }
+    let mut search = Search {
+        rules,
+        intermediates,
+        checks_left: SIGNATURE_CHECKS_MAX,
+    };
+    search.extend(&[], leaf)
+}
+
+/// A depth-first search for a chain. Chains begin with the leaf.
+struct Search<'a> {
+    rules: &'a Rules<'a>,
+    intermediates: &'a [Parsed<'a>],
+    checks_left: usize,
+}
+
+impl<'a> Search<'a> {
+    /// Tries every issuer of `child`, which comes after `below` in the chain.
+    fn extend(&mut self, below: &[&'a Parsed<'a>], child: &'a Parsed<'a>) -> Result<(), Fault> {
+        let chain = [below, &[child]].concat();
+        let roots = self.rules.roots.iter().map(|root| (root, true));
+        let intermediates = self.intermediates.iter().map(|ca| (ca, false));
+        let mut first_fault = None;
+        for (issuer, is_root) in roots.chain(intermediates) {
+            if !child.names_as_issuer(issuer) || chain.iter().any(|link| link.is_same_as(issuer)) {
+                continue;
+            }
+            let left = self.checks_left.checked_sub(1);
+            self.checks_left = left.ok_or_else(|| Fault::unusable("its chain has too many CAs"))?;
+            let outcome = match signature::verify_certificate(&child.x509, &issuer.x509) {
+                // Another CA of the same name.
+                Err(signature::Error::Mismatch) => continue,
+                Err(error) => Err(Fault::unusable(error)),
+                Ok(()) => self.follow(&chain, issuer, is_root),
+            };
+            match outcome {
+                Ok(()) => return Ok(()),
+                Err(fault) => first_fault = first_fault.or(Some(fault)),
+            }
+        }
+        Err(first_fault.unwrap_or_else(|| Fault::UnknownCa {
+            issuer: child.summary.issuer.clone(),
+            trusted: self.rules.trusted.to_owned(),
+        }))
+    }
+
+    /// Goes on with an issuer that has signed the last certificate of `chain`.
+    fn follow(
+        &mut self,
+        chain: &[&'a Parsed<'a>],
+        issuer: &'a Parsed<'a>,
+        is_root: bool,
+    ) -> Result<(), Fault> {
+        check_alone(issuer, self.rules.now)
+            .and_then(|()| check_authority(issuer, is_root, chain.len() - 1))
+            .and_then(|()| check_usage(issuer, self.rules.role))
+            .map_err(|fault| Fault::Ca {
+                name: chain[chain.len() - 1].summary.issuer.clone(),
+                fault: Box::new(fault),
+            })?;
+        if !is_root {
+            return self.extend(chain, issuer);
+        }
+        // Only now, as these take quadratic time and the chain was not known to be authentic.
+        names::check(&[chain, &[issuer]].concat())?;
+        policies::check(chain)
+    }
+}
+
+/// The checks that need no other certificate.
+fn check_alone(certificate: &Parsed<'_>, now: SystemTime) -> Result<(), Fault> {
+    if let Some(oid) = &certificate.extensions.unhandled_critical {
+        let why = format!("its critical extension {oid} is not supported");
+        return Err(Fault::Unusable(why));
+    }
+    let (from, at) = (
+        certificate.summary.not_before,
+        certificate.summary.not_after,
+    );
+    if now < from {
+        return Err(Fault::NotYetValid { from, now });
+    }
+    if now > at {
+        return Err(Fault::Expired { at });
+    }
+    Ok(())
+}
+
+/// Checks that `issuer` may sign certificates, with this many CAs between it and the leaf.
+fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Result<(), Fault> {
+    let extensions = &issuer.extensions;
+    let (is_ca, path_max) = match &extensions.basic_constraints {
+        Some(basic) => (basic.ca, basic.path_len_constraint),
+        // Older versions cannot say that they are a CA: being in the file of CAs says it.
+        None => (is_root && issuer.x509.version != X509Version::V3, None),
+    };
+    if !is_ca {
+        return Err(Fault::unusable("its basic constraints lack CA:TRUE"));
+    }
+    let usage = extensions.key_usage;
+    if usage.is_some_and(|usage| usage.flags != 0 && !usage.key_cert_sign()) {
+        return Err(Fault::unusable("its key usage lacks keyCertSign"));
+    }
+    if path_max.is_some_and(|max| cas_below > max as usize) {
+        return Err(Fault::unusable("its pathlen allows fewer CAs below it"));
+    }
+    Ok(())
+}
+
+/// The extended key usage of a CA limits all certificates below it.
+fn check_usage(certificate: &Parsed<'_>, role: Role) -> Result<(), Fault> {
+    let usage = certificate.extensions.extended_key_usage.as_ref();
+    let is_allowed = usage.is_none_or(|usage| match role {
+        Role::Client => usage.any || usage.client_auth,
+        Role::Server => usage.any || usage.server_auth,
+    });
+    is_allowed.then_some(()).ok_or(Fault::WrongUsage { role })
+}

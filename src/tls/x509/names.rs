@@ -1,0 +1,136 @@
+//! Name constraints: the names that a CA may sign certificates for. Pure.
+//!
+//! # Source
+//! Go 1.26 `crypto/x509/constraints.go`.
+
+use std::fmt;
+use std::mem::discriminant;
+use std::net::IpAddr;
+
+use hyper::Uri;
+
+use super::parsed::{Extensions, Parsed};
+use crate::tls::certificate::address;
+use crate::tls::fault::Fault;
+
+/// A subject alternative name, or a constraint on such names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Name<'a> {
+    Dns(&'a str),
+    /// In a constraint, the address is followed by a mask.
+    Ip(&'a [u8]),
+    Email(&'a str),
+    Uri(&'a str),
+}
+
+/// Checks the constraints of each CA against all certificates before it in the chain.
+pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
+    for (place, ca) in chain.iter().enumerate() {
+        let below = chain.iter().take(place);
+        let mut names = below.flat_map(|link| &link.extensions.alternative_names);
+        if let Some(name) = names.find(|name| name.is_allowed_by(&ca.extensions) != Some(true)) {
+            let why = format!("the name constraints of its CA do not allow {name}");
+            return Err(Fault::Unusable(why));
+        }
+    }
+    Ok(())
+}
+
+impl Name<'_> {
+    pub(super) fn is_valid_name(self) -> bool {
+        match self {
+            Self::Ip(bytes) => address(bytes).is_some(),
+            Self::Dns(text) | Self::Email(text) | Self::Uri(text) => text.is_ascii(),
+        }
+    }
+
+    pub(super) fn is_valid_constraint(self) -> bool {
+        match self {
+            Self::Ip(bytes) => matches!(bytes.len(), 8 | 32),
+            Self::Email(text) if text.contains('@') => mailbox(text).is_some(),
+            Self::Dns(text) | Self::Email(text) | Self::Uri(text) => {
+                text.is_empty() || is_domain(text.strip_prefix('.').unwrap_or(text))
+            }
+        }
+    }
+
+    /// None if the name has a form that cannot be compared with the constraints.
+    fn is_allowed_by(self, ca: &Extensions<'_>) -> Option<bool> {
+        let is_same_kind = |other: &&Name<'_>| discriminant(*other) == discriminant(&self);
+        for excluded in ca.excluded_names.iter().filter(is_same_kind) {
+            if self.is_within(*excluded)? || self.may_expand_to(*excluded) {
+                return Some(false);
+            }
+        }
+        let mut permitted = ca.permitted_names.iter().filter(is_same_kind).peekable();
+        let is_free = permitted.peek().is_none();
+        Some(is_free || permitted.any(|permitted| self.is_within(*permitted) == Some(true)))
+    }
+
+    fn is_within(self, constraint: Name<'_>) -> Option<bool> {
+        match (self, constraint) {
+            (Self::Dns(name), Name::Dns(domain)) => is_in_domain(name, domain),
+            (Self::Ip(address), Name::Ip(range)) => {
+                let (network, mask) = range.split_at(range.len() / 2);
+                let mut bytes = address.iter().zip(network).zip(mask);
+                let agree = bytes.all(|((address, network), mask)| (address ^ network) & mask == 0);
+                Some(address.len() == network.len() && agree)
+            }
+            (Self::Email(address), Name::Email(constraint)) => {
+                let (user, host) = mailbox(address)?;
+                match mailbox(constraint) {
+                    Some((only, at)) => Some(user == only && host.eq_ignore_ascii_case(at)),
+                    None => is_in_domain(host, constraint),
+                }
+            }
+            (Self::Uri(uri), Name::Uri(domain)) => {
+                let uri: Uri = uri.parse().ok()?;
+                let is_name =
+                    |host: &&str| !host.starts_with('[') && host.parse::<IpAddr>().is_err();
+                is_in_domain(uri.scheme().and(uri.host()).filter(is_name)?, domain)
+            }
+            _ => Some(false),
+        }
+    }
+
+    /// True for `*.example.com` and `a.example.com`.
+    fn may_expand_to(self, constraint: Name<'_>) -> bool {
+        let (Self::Dns(name), Name::Dns(domain)) = (self, constraint) else {
+            return false;
+        };
+        let parents = name.strip_prefix("*.").zip(domain.split_once('.'));
+        parents.is_some_and(|(ours, (_, theirs))| ours.eq_ignore_ascii_case(theirs))
+    }
+}
+
+/// User and host. Quoted and escaped users have several spellings, and are not compared.
+fn mailbox(address: &str) -> Option<(&str, &str)> {
+    let (user, host) = address.split_once('@')?;
+    let is_plain = !user.is_empty() && !user.contains(['"', '\\']) && !host.contains('@');
+    (is_plain && is_domain(host)).then_some((user, host))
+}
+
+fn is_domain(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.split('.').any(str::is_empty)
+}
+
+/// A domain with a leading dot holds only its subdomains, and an empty one every name.
+fn is_in_domain(name: &str, domain: &str) -> Option<bool> {
+    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let is_inside = name.strip_suffix(&domain).is_some_and(|head| {
+        head.is_empty() || head.ends_with('.') || domain.is_empty() || domain.starts_with('.')
+    });
+    is_domain(&name).then_some(is_inside)
+}
+
+impl fmt::Display for Name<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Dns(text) | Self::Email(text) | Self::Uri(text) => text.escape_debug().fmt(f),
+            Self::Ip(bytes) => match address(bytes) {
+                Some(address) => address.fmt(f),
+                None => f.write_str("a range of addresses"),
+            },
+        }
+    }
+}

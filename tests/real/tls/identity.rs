@@ -1,0 +1,107 @@
+//! Host names, the proof that an end has its key, and files with several PEM blocks.
+
+use std::fs;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::*;
+
+#[tokio::test]
+async fn host_names_match_as_in_go() {
+    let world = World::new();
+    let client = world.settings("client", &good("client"));
+    for (named, host, matches) in [
+        ("Etcd.Example", "etcd.example.", true),
+        ("*.etcd", "a.etcd", true),
+        ("*.etcd.example", "etcd.example", false),
+        ("*.etcd.example", "a.b.etcd.example", false),
+        ("a*.etcd.example", "ab.etcd.example", false),
+        ("*", "etcd", false),
+        ("*.0.0.1", "127.0.0.1", false),
+        ("etcd.example", "common.name", false),
+    ] {
+        let server = world.tls("server", &Wanted::new("common.name", &[named]));
+        let server_name = Some(host.to_owned());
+        let client = Tls::load(Settings {
+            server_name,
+            ..client.clone()
+        })
+        .unwrap();
+        let [said, _] = talk(Some(&client), Some(&server)).await;
+        let expected = if matches { "!" } else { ", not for " };
+        assert!(said.contains(expected), "{named} for {host}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn pem_blocks_that_touch_are_all_read() {
+    let world = World::new();
+    let server = world.tls("server", &good("server"));
+    let Pair { cert, key } = world.settings("client", &good("client")).pair.unwrap();
+    let [cert, key] = [cert, key].map(|path| fs::read_to_string(path).unwrap());
+    let (other, ca) = (Authority::new("another CA").unwrap().pem(), world.ca.pem());
+    let (cas, both) = (world.path("cas.pem"), world.path("both.pem"));
+    for joint in ["", " ", "\u{feff}", "\r\n\u{feff}"] {
+        fs::write(&cas, [other.trim(), &ca].join(joint)).unwrap();
+        fs::write(&both, [cert.trim(), &key].join(joint)).unwrap();
+        let client = Tls::load(Settings {
+            pair: Some(Pair {
+                cert: both.clone(),
+                key: both.clone(),
+            }),
+            trusted_ca: Some(cas.clone()),
+            ..Settings::new(Link::Peer)
+        });
+        let said = talk(Some(&client.unwrap()), Some(&server)).await;
+        assert_eq!(said, ["!", "?"], "{joint:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_good_certificate_without_its_key_is_refused() {
+    let world = World::new();
+    let ours = world.tls("ours", &good("ours"));
+    let read = |name| CertificateDer::from_pem_file(world.path(name)).unwrap();
+    let other = world.settings("other", &good("other")).pair.unwrap();
+    let key = PrivateKeyDer::from_pem_file(other.key).unwrap();
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+    let copied = CertifiedKey::new(vec![read("ours.crt")], key);
+    let copied = Arc::new(SingleCertAndKey::from(copied));
+    let mut roots = RootCertStore::empty();
+    roots.add(read("ca.crt")).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let target = Target::parse(&format!("https://{address}")).unwrap();
+    let accept = async || listener.accept().await.unwrap().0;
+    for version in rustls::ALL_VERSIONS {
+        let server = ServerConfig::builder_with_protocol_versions(&[version])
+            .with_no_client_auth()
+            .with_cert_resolver(copied.clone());
+        let server = async {
+            TlsAcceptor::from(Arc::new(server))
+                .accept(accept().await)
+                .await
+        };
+        let (called, _) = tokio::join!(Stream::connect(&target, Some(&ours), None), server);
+
+        let client = ClientConfig::builder_with_protocol_versions(&[version])
+            .with_root_certificates(roots.clone())
+            .with_client_cert_resolver(copied.clone());
+        let tcp = TcpStream::connect(address).await.unwrap();
+        let client = TlsConnector::from(Arc::new(client)).connect(address.ip().into(), tcp);
+        let answering = Stream::accept(accept().await, "the client", Some(&ours));
+        let (answered, _) = tokio::join!(answering, client);
+        for error in [called.unwrap_err(), answered.unwrap_err()] {
+            let said = error.to_string();
+            assert!(
+                said.ends_with("not made with its key"),
+                "{version:?}: {said}"
+            );
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Handshakes of ours with a real etcd and a real etcdctl.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use etcd_syncer::tls::{Link, Pair, Settings, Stream, Target, Tls};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+use crate::harness::{Process, Version, eventually, free_port};
+
+const SOON: Duration = Duration::from_secs(60);
+
+/// Accepted, or the error that we saw.
+type Verdict = Result<(), String>;
+
+#[derive(Debug)]
+pub(super) struct Verdicts {
+    pub(super) etcd: Verdict,
+    pub(super) ours: Verdict,
+}
+
+pub(super) struct Ends {
+    etcd: Process,
+    etcdctl: PathBuf,
+    target: Target,
+    roots: PathBuf,
+    /// Presented by the end that judges.
+    ordinary: Pair,
+    folder: TempDir,
+}
+
+impl Ends {
+    pub(super) async fn start(version: Version, roots: PathBuf, ordinary: Pair) -> Result<Self> {
+        let (binaries, folder) = (version.binaries()?, tempfile::tempdir()?);
+        serve(&folder, &ordinary)?;
+        let url = format!("https://127.0.0.1:{}", free_port()?);
+        let peer = format!("http://127.0.0.1:{}", free_port()?);
+        let mut etcd = Command::new(binaries.etcd);
+        etcd.current_dir(&folder)
+            .args([
+                "--listen-client-urls",
+                &url,
+                "--advertise-client-urls",
+                &url,
+            ])
+            .args(["--listen-peer-urls", &peer])
+            .args(["--initial-advertise-peer-urls", &peer])
+            .arg(format!("--initial-cluster=default={peer}"))
+            .args(["--unsafe-no-fsync", "--enable-grpc-gateway=false"])
+            .args(["--cert-file=served.crt", "--key-file=served.key"])
+            .args(["--client-cert-auth", "--trusted-ca-file"])
+            .arg(&roots);
+        let ends = Self {
+            etcd: Process::spawn("etcd", etcd, &folder.path().join("etcd.log"))?,
+            etcdctl: binaries.etcdctl,
+            target: Target::parse(&url)?,
+            roots,
+            ordinary,
+            folder,
+        };
+        let answers = eventually("etcd answers", SOON, async || {
+            let verdict = Box::pin(ends.call_etcd(&ends.ordinary, &ends.ordinary)).await?;
+            verdict.map_err(|error| anyhow!(error))
+        });
+        answers.await.with_context(|| ends.etcd.log_ends())?;
+        Ok(ends)
+    }
+
+    pub(super) async fn as_client(&self, pair: &Pair) -> Result<Verdicts> {
+        Ok(Verdicts {
+            etcd: self.call_etcd(pair, &self.ordinary).await?,
+            ours: self.answer_etcdctl(&self.ordinary, pair).await?,
+        })
+    }
+
+    pub(super) async fn as_server(&self, pair: &Pair) -> Result<Verdicts> {
+        Ok(Verdicts {
+            etcd: self.answer_etcdctl(pair, &self.ordinary).await?,
+            ours: self.call_etcd(&self.ordinary, pair).await?,
+        })
+    }
+
+    async fn call_etcd(&self, ours: &Pair, theirs: &Pair) -> Result<Verdict> {
+        serve(&self.folder, theirs)?;
+        let tls = self.tls(ours)?;
+        let call = async {
+            let mut stream = Stream::connect(&self.target, Some(&tls), None).await?;
+            stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
+            anyhow::Ok(stream.read_u8().await?)
+        };
+        let answer = timeout(SOON, call).await?;
+        Ok(answer.map(drop).map_err(|error| error.to_string()))
+    }
+
+    async fn answer_etcdctl(&self, ours: &Pair, theirs: &Pair) -> Result<Verdict> {
+        let tls = self.tls(ours)?;
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut command = Command::new(&self.etcdctl);
+        command
+            .arg(format!("--endpoints=https://{}", listener.local_addr()?))
+            .arg(format!("--cacert={}", self.roots.display()))
+            .arg(format!("--cert={}", theirs.cert.display()))
+            .arg(format!("--key={}", theirs.key.display()))
+            .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "key"]);
+        let etcdctl = Process::spawn("etcdctl", command, &self.folder.path().join("etcdctl.log"))?;
+        let called = timeout(SOON, listener.accept()).await;
+        let (tcp, _) = called.with_context(|| etcdctl.log_ends())??;
+        let accepted = timeout(SOON, Stream::accept(tcp, "etcdctl", Some(&tls))).await?;
+        let accepted = accepted.transpose().context("etcdctl sent nothing")?;
+        Ok(accepted.map(drop).map_err(|error| error.to_string()))
+    }
+
+    fn tls(&self, pair: &Pair) -> Result<Tls> {
+        Ok(Tls::load(Settings {
+            pair: Some(pair.clone()),
+            trusted_ca: Some(self.roots.clone()),
+            ..Settings::new(Link::Peer)
+        })?)
+    }
+}
+
+/// etcd reads these files anew for each handshake.
+fn serve(folder: &TempDir, pair: &Pair) -> Result<()> {
+    fs::copy(&pair.cert, folder.path().join("served.crt"))?;
+    fs::copy(&pair.key, folder.path().join("served.key"))?;
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! Describes a chain of certificates, and has openssl make it.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use etcd_syncer::tls::Pair;
+use tempfile::TempDir;
+
+pub(super) const P256: &str = "ecparam -genkey -name prime256v1";
+
+/// One certificate.
+#[derive(Clone)]
+pub(super) struct Link {
+    /// The openssl command that prints its key.
+    key: &'static str,
+    /// Lines of an extension file. Without any, the certificate has version 1.
+    extensions: Vec<&'static str>,
+    /// Options of `openssl x509`.
+    options: &'static str,
+}
+
+pub(super) fn bare() -> Link {
+    Link {
+        key: P256,
+        extensions: Vec::new(),
+        options: "",
+    }
+}
+
+impl Link {
+    pub(super) fn key(self, key: &'static str) -> Self {
+        Self { key, ..self }
+    }
+
+    pub(super) fn with(mut self, extension: &'static str) -> Self {
+        self.extensions.push(extension);
+        self
+    }
+
+    pub(super) fn signed(self, options: &'static str) -> Self {
+        Self { options, ..self }
+    }
+}
+
+/// The certificate of a row that both ends have in their file of CAs.
+#[derive(Clone, Copy)]
+pub(super) enum Trusted {
+    /// The one at this place in the chain.
+    Place(usize),
+    /// One with the name of the root and another key.
+    Namesake,
+    Nothing,
+}
+
+#[derive(Clone)]
+pub(super) struct Row {
+    pub(super) name: &'static str,
+    /// From the root to the leaf.
+    chain: Vec<Link>,
+    trusted: Trusted,
+    /// Words of our refusal, if a client with this certificate must be refused.
+    pub(super) client_fault: Option<&'static str>,
+    pub(super) server_fault: Option<&'static str>,
+}
+
+/// A chain that is accepted in both roles.
+pub(super) fn row(name: &'static str, chain: impl Into<Vec<Link>>) -> Row {
+    Row {
+        name,
+        chain: chain.into(),
+        trusted: Trusted::Place(0),
+        client_fault: None,
+        server_fault: None,
+    }
+}
+
+impl Row {
+    pub(super) fn trusting(self, trusted: Trusted) -> Self {
+        Self { trusted, ..self }
+    }
+
+    pub(super) fn refused(self, words: &'static str) -> Self {
+        self.no_client(words).no_server(words)
+    }
+
+    pub(super) fn no_client(mut self, words: &'static str) -> Self {
+        self.client_fault = Some(words);
+        self
+    }
+
+    pub(super) fn no_server(mut self, words: &'static str) -> Self {
+        self.server_fault = Some(words);
+        self
+    }
+}
+
+/// Makes rows in one folder, and collects their trusted certificates.
+pub(super) struct Maker {
+    folder: TempDir,
+    rows: usize,
+    roots: String,
+}
+
+impl Maker {
+    pub(super) fn new() -> Result<Self> {
+        Ok(Self {
+            folder: tempfile::tempdir()?,
+            rows: 0,
+            roots: String::new(),
+        })
+    }
+
+    /// Returns the leaf's key, and a file with the whole chain.
+    pub(super) fn make(&mut self, row: &Row) -> Result<Pair> {
+        self.rows += 1;
+        let name = |place: usize| format!("row{}-{place}", self.rows);
+        let (mut chain, mut signer) = (Vec::new(), None::<(String, String)>);
+        for (place, link) in row.chain.iter().enumerate() {
+            let key = self.key(link, place)?;
+            chain.push(self.issue(link, &name(place), &key, signer.as_ref())?);
+            signer = Some((name(place), key));
+        }
+        let trusted = match row.trusted {
+            Trusted::Place(place) => chain[place].clone(),
+            Trusted::Namesake => {
+                let key = self.key(&row.chain[0], chain.len())?;
+                self.issue(&row.chain[0], &name(0), &key, None)?
+            }
+            Trusted::Nothing => String::new(),
+        };
+        self.roots += &trusted;
+        let (leaf, key) = signer.context("an empty chain")?;
+        chain.reverse();
+        fs::write(self.path(&leaf), chain.concat())?;
+        Ok(Pair {
+            cert: self.path(&leaf),
+            key: self.path(&key),
+        })
+    }
+
+    pub(super) fn write_roots(&self) -> Result<PathBuf> {
+        fs::write(self.path("roots"), &self.roots)?;
+        Ok(self.path("roots"))
+    }
+
+    /// The name of a key file. To save time, rows share one key for each kind and place.
+    fn key(&self, link: &Link, place: usize) -> Result<String> {
+        let name = format!("{}-{place}", link.key.replace([' ', ':'], ""));
+        if !self.path(&name).exists() {
+            fs::write(self.path(&name), self.openssl(link.key)?)?;
+        }
+        Ok(name)
+    }
+
+    /// `signer`: the files of its certificate and key; none to sign with `key` itself.
+    fn issue(
+        &self,
+        link: &Link,
+        name: &str,
+        key: &str,
+        signer: Option<&(String, String)>,
+    ) -> Result<String> {
+        let mut command = format!("x509 -new -subj /CN={name} {} ", link.options);
+        command += &match signer {
+            Some((ca, ca_key)) => {
+                let public = format!("{key}.pub");
+                if !self.path(&public).exists() {
+                    self.openssl(&format!("pkey -in {key} -pubout -out {public}"))?;
+                }
+                format!("-force_pubkey {public} -CA {ca} -CAkey {ca_key}")
+            }
+            None => format!("-key {key}"),
+        };
+        if !link.extensions.is_empty() {
+            fs::write(self.path("extensions"), link.extensions.join("\n"))?;
+            command += " -extfile extensions";
+        }
+        let certificate = self.openssl(&command)?;
+        fs::write(self.path(name), &certificate)?;
+        Ok(certificate)
+    }
+
+    fn openssl(&self, command: &str) -> Result<String> {
+        let mut openssl = Command::new("openssl");
+        openssl
+            .args(command.split_whitespace())
+            .current_dir(&self.folder);
+        let output = openssl.output().context("run openssl")?;
+        ensure!(output.status.success(), "openssl {command}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+}

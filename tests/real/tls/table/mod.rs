@@ -1,0 +1,67 @@
+//! Certificates as openssl makes them, judged by real etcd and by us. The verdicts must agree.
+//!
+//! Each row makes four handshakes: we present it to etcd as a client and to etcdctl as a server,
+//! and they present it to us.
+
+mod ends;
+mod make;
+mod rows;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::harness::Version;
+use ends::Ends;
+use make::{Maker, Row};
+
+async fn judge(version: Version, rows: &[Row]) -> Result<()> {
+    let mut maker = Maker::new()?;
+    let ordinary = maker.make(&rows::ordinary())?;
+    let made = rows.iter().map(|row| maker.make(row).context(row.name));
+    let made = made.collect::<Result<Vec<_>>>()?;
+    let ends = Ends::start(version, maker.write_roots()?, ordinary).await?;
+    let mut wrong = Vec::new();
+    for (row, pair) in rows.iter().zip(&made) {
+        let as_client = Box::pin(ends.as_client(pair)).await.context(row.name)?;
+        let as_server = Box::pin(ends.as_server(pair)).await.context(row.name)?;
+        for (role, verdicts, fault) in [
+            ("client", as_client, row.client_fault),
+            ("server", as_server, row.server_fault),
+        ] {
+            let is_right = match (fault, &verdicts.etcd, &verdicts.ours) {
+                (None, Ok(()), Ok(())) => true,
+                (Some(words), Err(_), Err(said)) => said.contains(words),
+                _ => false,
+            };
+            if !is_right {
+                wrong.push(format!(
+                    "{}, as {role}: expected {fault:?}, {verdicts:?}",
+                    row.name
+                ));
+            }
+        }
+    }
+    ensure!(wrong.is_empty(), "etcd {version}:\n{}", wrong.join("\n"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn keys_and_signatures_with_tls_1_3() -> Result<()> {
+    judge(Version::V3_6, &rows::keys()).await
+}
+
+/// etcd 3.4.23 speaks no later version.
+#[tokio::test]
+async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
+    judge(Version::V3_4, &rows::keys()).await
+}
+
+#[tokio::test]
+async fn chains_and_extensions() -> Result<()> {
+    let rows = [
+        rows::leaves(),
+        rows::chains(),
+        rows::name_constraints(),
+        rows::policies(),
+    ];
+    judge(Version::V3_7, &rows.concat()).await
+}
