@@ -36,7 +36,12 @@ pub(super) struct Ends {
 }
 
 impl Ends {
-    pub(super) async fn start(version: Version, roots: PathBuf, ordinary: Pair) -> Result<Self> {
+    pub(super) async fn start(
+        version: Version,
+        flags: &[&str],
+        roots: PathBuf,
+        ordinary: Pair,
+    ) -> Result<Self> {
         let (binaries, folder) = (version.binaries()?, tempfile::tempdir()?);
         serve(&folder, &ordinary)?;
         let url = format!("https://127.0.0.1:{}", free_port()?);
@@ -55,7 +60,8 @@ impl Ends {
             .args(["--unsafe-no-fsync", "--enable-grpc-gateway=false"])
             .args(["--cert-file=served.crt", "--key-file=served.key"])
             .args(["--client-cert-auth", "--trusted-ca-file"])
-            .arg(&roots);
+            .arg(&roots)
+            .args(flags);
         let ends = Self {
             etcd: Process::spawn("etcd", etcd, &folder.path().join("etcd.log"))?,
             etcdctl: binaries.etcdctl,

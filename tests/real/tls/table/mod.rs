@@ -13,12 +13,12 @@ use crate::harness::Version;
 use ends::Ends;
 use make::{Maker, Row};
 
-async fn judge(version: Version, rows: &[Row]) -> Result<()> {
+async fn judge(version: Version, flags: &[&str], rows: &[Row]) -> Result<()> {
     let mut maker = Maker::new()?;
     let ordinary = maker.make(&rows::ordinary())?;
     let made = rows.iter().map(|row| maker.make(row).context(row.name));
     let made = made.collect::<Result<Vec<_>>>()?;
-    let ends = Ends::start(version, maker.write_roots()?, ordinary).await?;
+    let ends = Ends::start(version, flags, maker.write_roots()?, ordinary).await?;
     let mut wrong = Vec::new();
     for (row, pair) in rows.iter().zip(&made) {
         let as_client = Box::pin(ends.as_client(pair)).await.context(row.name)?;
@@ -46,13 +46,13 @@ async fn judge(version: Version, rows: &[Row]) -> Result<()> {
 
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_3() -> Result<()> {
-    judge(Version::V3_6, &rows::keys()).await
+    judge(Version::V3_5, &[], &rows::keys()).await
 }
 
-/// etcd 3.4.23 speaks no later version.
+/// Only the handshakes with etcd: etcdctl has no such flag.
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
-    judge(Version::V3_4, &rows::keys()).await
+    judge(Version::V3_6, &["--tls-max-version=TLS1.2"], &rows::keys()).await
 }
 
 #[tokio::test]
@@ -63,5 +63,5 @@ async fn chains_and_extensions() -> Result<()> {
         rows::name_constraints(),
         rows::policies(),
     ];
-    judge(Version::V3_7, &rows.concat()).await
+    judge(Version::V3_7, &[], &rows.concat()).await
 }
