@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::codec::MESSAGE_BYTES_MAX;
 use crate::tls::Tls;
 
 /// What can be chosen about the transport. The defaults suit etcd's own.
@@ -47,8 +48,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             tls: None,
-            frame_bytes_max: 64 << 20,
-            bodies_bytes_max: 256 << 20,
+            frame_bytes_max: MESSAGE_BYTES_MAX,
+            bodies_bytes_max: MESSAGE_BYTES_MAX,
             link_heartbeat: Duration::from_millis(1600),
             silence: Duration::from_secs(10),
             answer_timeout: Duration::from_secs(5),

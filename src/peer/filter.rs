@@ -2,7 +2,7 @@
 //!
 //! A learner has no vote, but the peer port trusts it completely. Each row is something that a
 //! learner can do to real members; each is impossible here, and has a test of its name in
-//! `tests/peer/rules.rs`.
+//! `tests/fast/peer/rules.rs`.
 //!
 //! | rule | what a learner must never do | else | kept by |
 //! | --- | --- | --- | --- |

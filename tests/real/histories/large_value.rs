@@ -1,11 +1,11 @@
-//! Compares of values that are larger than a client takes by default.
+//! Values that are larger than a client takes by default.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
 
-use crate::harness::{Cluster, Version, attach, wait_same};
+use crate::harness::{Cluster, Version, attach, eventually, wait_same};
 
 const SOON: Duration = Duration::from_secs(60);
 const VALUE_BYTES: usize = 9 << 20;
@@ -27,4 +27,32 @@ async fn a_large_value_is_compared_by_order() -> Result<()> {
         ensure!(kv.txn(txn).await?.succeeded() == is_greater);
     }
     wait_same(&primary, &standby, SOON).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
+    let large = ["--max-request-bytes=100000000"];
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().extra_args(large);
+    let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
+    // The entry is larger than the receive buffer, too.
+    let options = ["--standby-timeout=30s", "--receive-bytes-max=33554432"];
+    let syncer = attach(&primary, &standby, &options).await?;
+    let installed = syncer.installations()?;
+    // Without the time limit of the harness.
+    let mut kv = Client::connect(primary.client_endpoints(), None).await?;
+    let value = vec![b'm'; 65 << 20];
+    kv.put("large", value.clone(), None).await?;
+    let reader = Client::connect(standby.client_endpoints(), None).await?;
+    let mut reader = reader.kv_client().max_decoding_message_size(usize::MAX);
+    eventually("the standby has the value", SOON, async || {
+        let found = reader.get("large", None).await?;
+        ensure!(found.kvs().iter().any(|found| found.value() == value));
+        Ok(())
+    })
+    .await?;
+    ensure!(
+        syncer.installations()? == installed,
+        "it came by a snapshot"
+    );
+    Ok(())
 }
