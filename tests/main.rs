@@ -1,4 +1,4 @@
-//! The tests that every change has to pass; `tests/README.md` says where the next one goes.
+//! The tests on real etcd; `tests/README.md` says where the next one goes.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,6 +9,27 @@
     clippy::wildcard_enum_match_arm
 )]
 
-mod fast;
 mod harness;
 mod real;
+
+/// The fakes and helpers of the fast tests that are used here, too. These files hold no tests.
+#[allow(dead_code, reason = "the fast tests use the rest")]
+mod fast {
+    pub(crate) mod auth_model;
+    pub(crate) mod fake_auth;
+    mod fake_leases;
+    pub(crate) mod fake_standby;
+    pub(crate) mod sources;
+
+    pub(crate) mod peer {
+        mod client;
+        pub(crate) mod harness;
+        mod member;
+        pub(crate) mod running;
+    }
+
+    pub(crate) mod snapshot {
+        pub(crate) mod compare;
+        pub(crate) mod judge;
+    }
+}

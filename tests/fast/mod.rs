@@ -15,5 +15,6 @@ pub(crate) mod peer;
 mod real_entries;
 pub(crate) mod requests;
 pub(crate) mod snapshot;
-pub(crate) mod tidy;
+mod sources;
+mod tidy;
 mod writer_faults;

@@ -2,7 +2,8 @@
 //! from, how long files, functions and lines may be.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+
+use super::sources::{Source, sources};
 
 /// Each folder with what it may import. A folder imports only what stands above it here, so nothing
 /// runs in circles, and nothing but the command line knows the whole.
@@ -140,96 +141,13 @@ const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 100;
 
-/// A source file.
-struct Source {
-    path: PathBuf,
-    /// Below `src`, without the ending.
-    name: String,
-    text: String,
-}
-
 impl Source {
-    fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        (1..).zip(self.text.lines())
-    }
-
-    /// Whole files of tests, and what only they use.
-    fn is_test(&self) -> bool {
-        let last = self.name.rsplit('/').next().unwrap_or_default();
-        last == "tests" || last.ends_with("_tests") || self.name.contains("tests/")
-    }
-
-    /// What is compiled into the program: without tests and comments.
-    fn program(&self) -> Vec<(usize, &str)> {
-        let mut program = Vec::new();
-        if self.is_test() {
-            return program;
-        }
-        let mut lines = self.lines();
-        while let Some((number, line)) = lines.next() {
-            if line == "#[cfg(test)]" {
-                // One item: it ends where it began, or with a brace at the margin.
-                let mut item = lines.by_ref().map(|(_, line)| line);
-                let begin = item.find(|line| !line.starts_with("#["));
-                if begin.is_some_and(|line| !line.ends_with(';')) {
-                    item.find(|line| *line == "}");
-                }
-            } else if !line.trim_start().starts_with("//") {
-                program.push((number, line));
-            }
-        }
-        program
-    }
-
     fn is_pure(&self) -> bool {
         PURE.iter().any(|pure| match pure.strip_suffix('/') {
             Some(_) => self.name.starts_with(pure),
             None => self.name == *pure,
         })
     }
-
-    fn module(&self) -> &str {
-        self.name.split('/').next().unwrap_or_default()
-    }
-
-    fn at(&self, line: usize) -> String {
-        format!("{}:{line}", self.path.display())
-    }
-}
-
-fn sources(folder: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let base = root.join(folder);
-    let mut folders = vec![base.clone()];
-    let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
-                let name = path.strip_prefix(&base).unwrap().with_extension("");
-                found.push(Source {
-                    text: std::fs::read_to_string(&path).unwrap(),
-                    name: name.to_str().unwrap().to_owned(),
-                    path: path.strip_prefix(root).unwrap().to_owned(),
-                });
-            }
-        }
-    }
-    found.sort_by(|a, b| a.path.cmp(&b.path));
-    assert!(!found.is_empty(), "no sources in {folder}");
-    found
-}
-
-/// What is compiled into the program, by file.
-pub(crate) fn program() -> Vec<(String, String)> {
-    let of = |source: &Source| {
-        let lines = source.program().into_iter();
-        let lines = lines.flat_map(|(_, line)| [line, "\n"]);
-        (source.path.display().to_string(), lines.collect())
-    };
-    sources("src").iter().map(of).collect()
 }
 
 fn assert_none(violations: &[String], rule: &str) {

@@ -15,8 +15,8 @@ use etcd_syncer::snapshot::{
     Contents, DbFile, Error, FileError, Form, check_hash, digests, read, value,
 };
 
+use crate::fast::snapshot::compare::{assert_equal, elements};
 use crate::fast::snapshot::judge::Judge;
-use crate::fast::snapshot::shapes::{assert_equal, elements};
 use crate::harness::{Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases};
 
 /// Type, key and range end of a permission.

@@ -2,78 +2,23 @@
 
 use std::time::Duration;
 
-use etcd_syncer::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
-use etcd_syncer::learner::{
-    Channels, Cut, Delivery, End, Installed, Learner as RaftLearner, View, conf_state_to_raft,
-};
+use etcd_syncer::learner::{Cut, Delivery, End, conf_state_to_raft};
+use etcd_syncer::peer::Refused;
 use etcd_syncer::peer::kind::MessageKind;
-use etcd_syncer::peer::snapshot::Database;
-use etcd_syncer::peer::{Inbound, Refused, Transport};
 use prost::Message as _;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use crate::fast::peer::client::{Dialled, SOON, Upload};
 use crate::fast::peer::harness::{
     Learner, US, append, config, entry, eventually, heartbeat, outgoing, snapshot_message,
 };
 use crate::fast::peer::member::FakeMember;
+use crate::fast::peer::running::{Delivered, Running};
 use crate::fast::peer::snapshots::{A_WHILE, database};
 
-/// A learner's task.
-pub(crate) struct Running {
-    pub(crate) end: JoinHandle<End>,
-    pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
-    pub(crate) durable: watch::Sender<RaftIndex>,
-    pub(crate) trouble: watch::Sender<Option<String>>,
-    pub(crate) view: watch::Receiver<View>,
-    pub(crate) stop: CancellationToken,
-}
-
-/// A snapshot to be installed.
-pub(crate) struct Delivered {
-    pub(crate) database: Database,
-    pub(crate) at: Cut,
-    pub(crate) installed: Installed,
-}
-
 impl Running {
-    /// Starts one that goes on from here, or waits for a snapshot.
-    pub(crate) fn start(
-        us: MemberId,
-        from: Option<Cut>,
-        (inbox, transport): (mpsc::Receiver<Inbound>, Transport),
-    ) -> Self {
-        let (deliveries_in, deliveries) = mpsc::unbounded_channel();
-        let (durable, durable_out) = watch::channel(RaftIndex(0));
-        let (view_in, view) = watch::channel(View::default());
-        let trouble = watch::Sender::default();
-        let channels = Channels {
-            inbox,
-            deliveries: deliveries_in,
-            durable: durable_out,
-            trouble: trouble.subscribe(),
-            covered: watch::Sender::default().subscribe(),
-            view: view_in,
-        };
-        let mut learner = RaftLearner::new(us, 64 << 20, transport, channels);
-        if let Some(from) = from {
-            learner.follow(from).unwrap();
-        }
-        let stop = CancellationToken::new();
-        Self {
-            end: tokio::spawn(learner.run(stop.clone())),
-            deliveries,
-            durable,
-            trouble,
-            view,
-            stop,
-        }
-    }
-
     /// Its end, which comes soon.
     async fn end(&mut self) -> End {
         let end = timeout(SOON, &mut self.end).await;

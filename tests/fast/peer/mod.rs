@@ -7,6 +7,7 @@ pub(crate) mod learner_snapshots;
 pub(crate) mod member;
 pub(crate) mod routes;
 pub(crate) mod rules;
+pub(crate) mod running;
 pub(crate) mod snapshot_failures;
 pub(crate) mod snapshots;
 pub(crate) mod voter;

@@ -7,10 +7,11 @@ use etcd_syncer::snapshot::read;
 use fastrand::Rng;
 
 use super::build::{Bucket, Built, Meta, Page, Shape, build};
+use super::compare::{assert_equal, elements};
 use super::history::{History, bucket_key};
 use super::judge::Judge;
 use super::seed;
-use super::shapes::{Counted, assert_equal, elements};
+use super::shapes::Counted;
 
 /// Bucket `key` has branches at two levels, and some pages go on over others.
 fn sound() -> Built {

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use etcd_syncer::snapshot::read;
 
+use super::compare::{assert_equal, elements};
 use super::judge::Judge;
-use super::shapes::{assert_equal, elements};
 
 pub(super) fn file(name: &str) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/bbolt");

@@ -138,6 +138,7 @@ impl Judge {
     }
 
     /// The hash that a member answers for its current revision.
+    #[allow(dead_code, reason = "only the tests on real etcd use it")]
     pub(crate) fn hash_kv(&self) -> u32 {
         let compact_revision = self.keyspace().compact_revision;
         hash_kv(self.bucket("key"), compact_revision)

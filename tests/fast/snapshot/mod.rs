@@ -2,6 +2,7 @@
 //! and on damaged ones.
 
 pub(crate) mod build;
+mod compare;
 mod damage;
 mod dump;
 mod fixtures;

@@ -1,34 +1,17 @@
 //! Files of all shapes, read as the simple reader reads them.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::io;
 
 use etcd_syncer::pipeline::resolve::DigestKey;
-use etcd_syncer::snapshot::bbolt::{Database, Error as BboltError, Order, PageSource};
-use etcd_syncer::snapshot::{Contents, Values, digests, read, value};
+use etcd_syncer::snapshot::bbolt::PageSource;
+use etcd_syncer::snapshot::{Contents, Values, digests, read};
 use fastrand::Rng;
 
 use super::build::{Shape, build};
+use super::compare::{assert_equal, elements};
 use super::history::History;
 use super::judge::{Judge, Keyspace};
-
-/// Asserts that everything that is known of the keyspace is so.
-pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace) {
-    assert_eq!(contents.revision.0, expected.revision);
-    assert_eq!(contents.compaction.revision().0, expected.compact_revision);
-    let reputs = contents.reputs.iter().map(|(at, key)| (at.0, key.to_vec()));
-    assert_eq!(reputs.collect::<BTreeSet<_>>(), expected.reputs);
-    assert_eq!(contents.keys.len(), expected.keys.len());
-    for (key, (name, stored)) in contents.keys.iter().zip(&expected.keys) {
-        let value = value(file, key.value).unwrap().to_vec();
-        let (created, modified) = (key.created.0, key.modified.0);
-        let found = (created, modified, key.version, key.lease.0, value);
-        assert_eq!((key.key, &found), (name.as_slice(), stored));
-        assert_eq!(contents.keys.find(name), Some(key));
-    }
-    assert_eq!(contents.keys.find(b"no such key"), None);
-}
 
 /// Asserts that values come with their keys, in the order of the file, and their digests too.
 pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspace, rng: &mut Rng) {
@@ -86,24 +69,6 @@ impl PageSource for Counted<'_> {
         self.longest.set(self.longest.get().max(buffer.len()));
         self.file.read_exact_at(buffer, offset)
     }
-}
-
-/// All elements, as the reader walks them in the order of their keys.
-pub(crate) fn elements(file: &[u8]) -> Judge {
-    let database = Database::open(file).unwrap();
-    let (mut walker, buckets) = database.buckets().unwrap();
-    let mut found = Judge::default();
-    for named in buckets {
-        let elements = found.buckets.entry(named.name.to_vec()).or_default();
-        let walked = walker.walk(named.bucket, Order::Key, |element| {
-            let start = usize::try_from(element.value_at).unwrap();
-            assert_eq!(&file[start..start + element.value.len()], element.value);
-            elements.push((element.key.to_vec(), element.value.to_vec()));
-            Ok::<(), BboltError>(())
-        });
-        walked.unwrap();
-    }
-    found
 }
 
 fn check(shape: &Shape, history: &History, rng: &mut Rng) {

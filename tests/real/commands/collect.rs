@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::shape::{self, Shape};
-use crate::fast::tidy;
+use crate::fast::sources::sources;
 
 /// A command in a message or on a page, joined to one line.
 #[derive(Debug)]
@@ -21,7 +21,10 @@ pub(super) struct Named {
 /// All of them.
 pub(super) fn commands() -> Result<Vec<Named>> {
     let mut named = Vec::new();
-    for (place, code) in tidy::program() {
+    for source in sources("src") {
+        let place = source.path.display().to_string();
+        let lines = source.program().into_iter();
+        let code: String = lines.flat_map(|(_, line)| [line, "\n"]).collect();
         let texts = literals(&code);
         let texts = texts.iter().flat_map(|text| in_message(text));
         named.extend(texts.filter_map(|text| Named::new(text, &place)));

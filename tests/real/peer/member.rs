@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::fast::peer::learner_snapshots::{Delivered, Running};
+use crate::fast::peer::running::{Delivered, Running};
 use crate::harness::{Cluster, Version, eventually, free_port, http_get};
 
 /// Longest wait for anything that must come.

@@ -1,0 +1,61 @@
+//! A learner's task with the far ends of its channels.
+
+use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer::learner::{Channels, Cut, Delivery, End, Installed, Learner, View};
+use etcd_syncer::peer::snapshot::Database;
+use etcd_syncer::peer::{Inbound, Transport};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// A learner's task.
+pub(crate) struct Running {
+    pub(crate) end: JoinHandle<End>,
+    pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
+    pub(crate) durable: watch::Sender<RaftIndex>,
+    pub(crate) trouble: watch::Sender<Option<String>>,
+    pub(crate) view: watch::Receiver<View>,
+    pub(crate) stop: CancellationToken,
+}
+
+/// A snapshot to be installed.
+pub(crate) struct Delivered {
+    pub(crate) database: Database,
+    pub(crate) at: Cut,
+    pub(crate) installed: Installed,
+}
+
+impl Running {
+    /// Starts one that goes on from here, or waits for a snapshot.
+    pub(crate) fn start(
+        us: MemberId,
+        from: Option<Cut>,
+        (inbox, transport): (mpsc::Receiver<Inbound>, Transport),
+    ) -> Self {
+        let (deliveries_in, deliveries) = mpsc::unbounded_channel();
+        let (durable, durable_out) = watch::channel(RaftIndex(0));
+        let (view_in, view) = watch::channel(View::default());
+        let trouble = watch::Sender::default();
+        let channels = Channels {
+            inbox,
+            deliveries: deliveries_in,
+            durable: durable_out,
+            trouble: trouble.subscribe(),
+            covered: watch::Sender::default().subscribe(),
+            view: view_in,
+        };
+        let mut learner = Learner::new(us, 64 << 20, transport, channels);
+        if let Some(from) = from {
+            learner.follow(from).unwrap();
+        }
+        let stop = CancellationToken::new();
+        Self {
+            end: tokio::spawn(learner.run(stop.clone())),
+            deliveries,
+            durable,
+            trouble,
+            view,
+            stop,
+        }
+    }
+}

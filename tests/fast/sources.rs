@@ -1,0 +1,78 @@
+//! Reads the Rust sources of the repository.
+
+use std::path::{Path, PathBuf};
+
+/// A source file.
+pub(crate) struct Source {
+    pub(crate) path: PathBuf,
+    /// Below `src`, without the ending.
+    pub(crate) name: String,
+    pub(crate) text: String,
+}
+
+impl Source {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
+        (1..).zip(self.text.lines())
+    }
+
+    /// Whole files of tests, and what only they use.
+    pub(crate) fn is_test(&self) -> bool {
+        let last = self.name.rsplit('/').next().unwrap_or_default();
+        last == "tests" || last.ends_with("_tests") || self.name.contains("tests/")
+    }
+
+    /// What is compiled into the program: without tests and comments.
+    pub(crate) fn program(&self) -> Vec<(usize, &str)> {
+        let mut program = Vec::new();
+        if self.is_test() {
+            return program;
+        }
+        let mut lines = self.lines();
+        while let Some((number, line)) = lines.next() {
+            if line == "#[cfg(test)]" {
+                // One item: it ends where it began, or with a brace at the margin.
+                let mut item = lines.by_ref().map(|(_, line)| line);
+                let begin = item.find(|line| !line.starts_with("#["));
+                if begin.is_some_and(|line| !line.ends_with(';')) {
+                    item.find(|line| *line == "}");
+                }
+            } else if !line.trim_start().starts_with("//") {
+                program.push((number, line));
+            }
+        }
+        program
+    }
+
+    pub(crate) fn module(&self) -> &str {
+        self.name.split('/').next().unwrap_or_default()
+    }
+
+    pub(crate) fn at(&self, line: usize) -> String {
+        format!("{}:{line}", self.path.display())
+    }
+}
+
+pub(crate) fn sources(folder: &str) -> Vec<Source> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let base = root.join(folder);
+    let mut folders = vec![base.clone()];
+    let mut found = Vec::new();
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|ending| ending == "rs") {
+                let name = path.strip_prefix(&base).unwrap().with_extension("");
+                found.push(Source {
+                    text: std::fs::read_to_string(&path).unwrap(),
+                    name: name.to_str().unwrap().to_owned(),
+                    path: path.strip_prefix(root).unwrap().to_owned(),
+                });
+            }
+        }
+    }
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    assert!(!found.is_empty(), "no sources in {folder}");
+    found
+}
