@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes what is installed: one static binary, completions, manual pages, checksums.
+# Makes a static binary, a tarball, a Debian package and their checksums in target/dist.
 #
 #   deploy/dist.sh [x86_64|aarch64]
 #
@@ -30,24 +30,28 @@ fi
 commit=$(git rev-parse --short HEAD)
 git diff --quiet HEAD || commit=$commit-changed
 export ETCD_SYNCER_COMMIT=$commit
-export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=symbols
+export CARGO_PROFILE_RELEASE_STRIP=symbols
 # It takes long, so it is left out of builds for tests.
 export CARGO_PROFILE_RELEASE_LTO=thin
-RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --bin etcd-syncer --target "$target"
 
+# Builds the program and prints its path, which depends on cargo's configuration.
+build() {
+  "${CARGO:-cargo}" build --locked --bin etcd-syncer --message-format=json-render-diagnostics "$@" |
+    sed -n 's/.*"executable":"\([^"]*\)".*/\1/p'
+}
+built=$(RUSTFLAGS="-C target-feature=+crt-static" build --release --target "$target")
+native=$built
+[ "$machine" = "$(uname -m)" ] || native=$(build)
+
+# Also with CARGO_TARGET_DIR: the Dockerfile looks here.
 out=target/dist
 binary=$out/etcd-syncer-linux-$name
 # Both binaries are of one commit.
 [ "$(cat "$out/COMMIT" 2> /dev/null)" = "$commit" ] || rm -rf "$out"
 mkdir -p "$out/data"
 echo "$commit" > "$out/COMMIT"
-cp "target/$target/release/etcd-syncer" "$binary"
-if [ "$machine" = "$(uname -m)" ]; then
-  "$binary" man-pages "$out/man"
-  mkdir -p "$out/completions"
-  for shell in bash zsh fish; do
-    "$binary" completions "$shell" > "$out/completions/etcd-syncer.$shell"
-  done
-fi
-(cd "$out" && sha256sum etcd-syncer-linux-* > SHA256SUMS)
-ls -l "$binary"
+cp "$built" "$binary"
+deploy/package.sh "$binary" "$name" "$out" "$native"
+cd "$out"
+sha256sum etcd-syncer* > SHA256SUMS
+ls -l etcd-syncer*

@@ -7,6 +7,7 @@ mod guide;
 mod histories;
 mod monitoring;
 mod offline;
+mod package;
 mod pages;
 mod peer;
 mod snapshot;

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Packs a static binary into a tarball and, where dpkg-deb is installed, a Debian package.
+#
+#   deploy/package.sh BINARY amd64|arm64 FOLDER [NATIVE]
+#
+# NATIVE writes the manual pages and completions, if BINARY does not run on this machine.
+set -euo pipefail
+umask 022
+
+if (($# < 3)); then
+  echo "usage: $0 BINARY amd64|arm64 FOLDER [NATIVE]" >&2
+  exit 64
+fi
+binary=$1 architecture=$2 out=$3 native=$(realpath "${4:-$1}")
+deploy=$(dirname "$0")
+version=$("$native" version | awk 'NR == 1 { print $2 }')
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+mkdir -p "$out"
+
+# The tarball has the layout of /usr/local.
+name=etcd-syncer-$version-linux-$architecture
+tree=$scratch/$name
+doc=share/doc/etcd-syncer
+unit=lib/systemd/system/etcd-syncer.service
+install -D "$binary" "$tree/bin/etcd-syncer"
+install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
+install -D -m 644 -t "$tree/$doc" "$deploy/../LICENSE" "$deploy"/etcd-syncer.{yaml,service}
+cp -r --no-preserve=mode "$deploy"/{guide,runbooks,monitoring,kubernetes} "$tree/$doc/"
+"$native" man-pages "$tree/share/man/man1"
+gzip -9n "$tree"/share/man/man1/*
+mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+"$native" completions bash > "$tree/share/bash-completion/completions/etcd-syncer"
+"$native" completions zsh > "$tree/share/zsh/site-functions/_etcd-syncer"
+"$native" completions fish > "$tree/share/fish/vendor_completions.d/etcd-syncer.fish"
+tar -C "$scratch" --owner=0 --group=0 --sort=name -czf "$out/$name.tar.gz" "$name"
+
+if ! command -v dpkg-deb > /dev/null; then
+  echo "dpkg-deb is missing: no Debian package is made" >&2
+  exit
+fi
+root=$scratch/root
+install -D -t "$root/DEBIAN" "$deploy"/debian/{postinst,prerm,postrm}
+install -D -m 644 -t "$root/etc" "$deploy/etcd-syncer.yaml"
+echo /etc/etcd-syncer.yaml > "$root/DEBIAN/conffiles"
+mv "$tree" "$root/usr"
+mv "$root/usr/$doc"/{LICENSE,copyright}
+mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
+sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^# Needs a user/d' "$root/usr/$unit"
+sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
+  -e "s/@SIZE@/$(du -sk "$root" | cut -f1)/" "$deploy/debian/control" > "$root/DEBIAN/control"
+dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" > /dev/null

@@ -1,0 +1,62 @@
+//! The contents of the tarball and of the Debian package.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+fn run(folder: &Path, script: &str) -> Result<String> {
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).current_dir(folder);
+    shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
+    shell.env("NATIVE", env!("CARGO_BIN_EXE_etcd-syncer"));
+    let output = shell.output()?;
+    ensure!(output.status.success(), "{script}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Packs as for another architecture, with a small file: a debug binary takes long to compress.
+#[test]
+fn packages_hold_all_that_an_installation_needs() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    fs::write(folder.join("binary"), "for arm64")?;
+    run(
+        folder,
+        r#""$SOURCE/deploy/package.sh" binary arm64 out "$NATIVE""#,
+    )?;
+    run(
+        folder,
+        "mkdir -p usr/local; tar -xf out/*.tar.gz --strip-components=1 -C usr/local",
+    )?;
+    let fields = run(
+        folder,
+        "dpkg-deb -x out/*.deb .; dpkg-deb -f out/*.deb Version Architecture",
+    )?;
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(fields, format!("Version: {version}\nArchitecture: arm64\n"));
+    run(
+        folder,
+        r#"cmp etc/etcd-syncer.yaml "$SOURCE/deploy/etcd-syncer.yaml""#,
+    )?;
+    for (prefix, licence) in [("usr", "copyright"), ("usr/local", "LICENSE")] {
+        let start =
+            format!("ExecStart=/{prefix}/bin/etcd-syncer run --config /etc/etcd-syncer.yaml");
+        for (file, text) in [
+            ("bin/etcd-syncer", "for arm64"),
+            ("lib/systemd/system/etcd-syncer.service", &start),
+            (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
+            (
+                "share/doc/etcd-syncer/etcd-syncer.yaml",
+                "standby-endpoints",
+            ),
+            ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
+            ("share/bash-completion/completions/etcd-syncer", "promote"),
+        ] {
+            let content = run(folder, &format!("gzip -dcf {prefix}/{file}"))?;
+            ensure!(content.contains(text), "{prefix}/{file} lacks {text:?}");
+        }
+    }
+    Ok(())
+}
