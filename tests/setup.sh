@@ -1,28 +1,47 @@
 #!/usr/bin/env bash
-# Makes sure that what building and testing need is there: protoc, the etcd binaries and promtool.
+# Installs the tools that a target of the Makefile needs.
 #
-#   tests/setup.sh          all of them
-#   tests/setup.sh build    protoc only
+#   tests/setup.sh build    protoc
+#   tests/setup.sh lint     also the linters
+#   tests/setup.sh          protoc, openssl, four releases of etcd, promtool
 #
-# protoc is installed from Debian's packages where that is possible without asking; elsewhere one
-# sentence says what to install.
+# Debian's packages are installed only for root. Other users are told the command.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
 
-if ! command -v protoc > /dev/null; then
-  if command -v apt-get > /dev/null && [ "$(id -u)" = 0 ]; then
-    echo "installing protoc (package protobuf-compiler)" >&2
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq protobuf-compiler > /dev/null
-  else
-    echo "protoc is missing: install it (Debian: apt-get install protobuf-compiler)" >&2
+# Arguments: PROGRAM:PACKAGE...
+need() {
+  local pair missing=()
+  for pair in "$@"; do
+    command -v "${pair%:*}" > /dev/null || missing+=("${pair#*:}")
+  done
+  ((${#missing[@]} > 0)) || return 0
+  if ! command -v apt-get > /dev/null || [ "$(id -u)" != 0 ]; then
+    echo "tools are missing; on Debian: sudo apt-get install ${missing[*]}" >&2
     exit 1
   fi
-fi
+  echo "installing ${missing[*]}" >&2
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" > /dev/null
+}
 
-if [ "${1:-all}" = all ]; then
-  "$here/etcd/install.sh"
-  # Without it one test is skipped, and says so.
-  "$here/monitoring/install.sh" || true
-fi
+need protoc:protobuf-compiler
+case ${1:-all} in
+  build) ;;
+  lint)
+    need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm
+    cd "$here/lint"
+    [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
+    ;;
+  all)
+    need openssl:openssl
+    "$here/etcd/install.sh"
+    # Without it one test is skipped, and says so.
+    "$here/monitoring/install.sh" || true
+    ;;
+  *)
+    echo "usage: $0 [build|lint]" >&2
+    exit 64
+    ;;
+esac

@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Lints everything but Rust. `tests/setup.sh lint` installs the linters.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+files() {
+  git ls-files -z --cached --others --exclude-standard -- "$@"
+}
+
+files '*.sh' .ci/run 'deploy/debian/p*' | xargs -0 shellcheck --external-sources --source-path=SCRIPTDIR
+files '*.py' | xargs -0 -r pyflakes3
+files '*.js' '*.mjs' | xargs -0 tests/lint/node_modules/.bin/eslint --config tests/lint/eslint.config.mjs
+
+unformatted=$(files '*.go' | xargs -0 gofmt -l)
+if [ -n "$unformatted" ]; then
+  echo "run gofmt -w on: $unformatted" >&2
+  exit 1
+fi
+# `make soak` vets the clients of Kubernetes, whose libraries take minutes to compile.
+CGO_ENABLED=0 go -C tests/soak/clients vet -trimpath .
