@@ -9,17 +9,18 @@ TEST_THREADS ?= 4
 MINUTES ?= 10
 
 help:
-	@echo "make demo    replicate a real etcd cluster into another one, and watch it"
-	@echo "make fast    the tests that run no etcd"
+	@echo "make demo    replicate a real etcd cluster into another one, lose the first, and go on"
+	@echo "make fast    the tests that run no etcd; ONLY=pipeline: those with that word in their path"
+	@echo "make lint    the formatters and linters of all languages"
 	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7"
-	@echo "make check   formatting, clippy, documentation and tests"
+	@echo "make check   lint and test"
 	@echo "make bench   this program beside etcdctl make-mirror, in one run"
 	@echo "make soak    what a learner costs its primary, kills and losses by the hundred, and"
 	@echo "             MINUTES=$(MINUTES) of random histories"
 	@echo "make page    the status page in a real browser: pictures, and errors of accessibility"
 	@echo "make monitoring    the alerts by promtool, without anything else"
 	@echo "make build   the release binary, target/release/etcd-syncer"
-	@echo "make dist    one static binary with completions, manual pages and checksums, target/dist"
+	@echo "make dist    a static binary, a tarball and a Debian package, in target/dist"
 
 setup:
 	@tests/setup.sh
@@ -33,7 +34,8 @@ dist:
 	deploy/dist.sh $(MACHINE)
 
 lint:
-	@tests/setup.sh build
+	@tests/setup.sh lint
+	tests/lint/run.sh
 	$(CARGO) fmt --check
 	$(CARGO) clippy --all-targets -- -D warnings
 	$(CARGO) clippy --test demo --test bench --test soak -- -D warnings
@@ -41,21 +43,22 @@ lint:
 
 fast:
 	@tests/setup.sh build
-	$(CARGO) test --lib
-	$(CARGO) test --test main fast::
+	$(CARGO) test --lib --test fast -- --test-threads=$(TEST_THREADS) $(ONLY)
 
 test: setup
 	$(CARGO) test --no-fail-fast -- --test-threads=$(TEST_THREADS)
 
 check: lint test
 
-demo: setup
-	$(CARGO) test --release --test demo
+demo:
+	@tests/setup.sh build
+	@tests/demo/run.sh
 
 bench: setup
 	$(CARGO) test --release --test bench
 
 soak: setup
+	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
 	$(CARGO) test --release --test soak -- --test-threads=1 --nocapture
 	ETCD_SYNCER_TEST_RELEASES=all \
 	  $(CARGO) test --release --test main -- --test-threads=$(TEST_THREADS) real::

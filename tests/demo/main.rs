@@ -1,5 +1,5 @@
 //! `make demo`: real etcd clusters on this machine, the program between them, work on the primary,
-//! its leader killed in the middle, and a comparison of every key at the end.
+//! its leader killed in the middle, a comparison of every key, and a promotion of the standby.
 //!
 //! Ends with 0 if all keys are equal, with 1 if not or if something failed, and with 130 if
 //! interrupted. Nothing stays behind: what is started is owned by one future, and dropping that
@@ -11,6 +11,7 @@
 mod harness;
 
 mod clients;
+mod failover;
 mod live;
 mod show;
 mod steps;

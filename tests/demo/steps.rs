@@ -6,11 +6,11 @@ use anyhow::{Context, Result, bail};
 
 use crate::Args;
 use crate::clients::{CLIENTS, MIXED, STEADY, Working};
-use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, key_differences, read_keys};
+use crate::failover::{Service, promote};
+use crate::harness::{Cluster, STREAM, Syncer, SyncerBuilder, Version, key_differences, read_keys};
 use crate::live::{PERIOD, Watcher};
 use crate::show::{Screen, seconds, thousands};
 
-const STREAM: &str = "demo";
 const JOINED_WITHIN: Duration = Duration::from_secs(20);
 const STREAMING_WITHIN: Duration = Duration::from_secs(30);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &Args) -> Result<bool> {
     let (version, binaries) = Version::choose(args.etcd.as_deref()).await?;
     screen.say(format!(
         "etcd-syncer: real etcd {} clusters on this machine, with their data in temporary \
-         folders\nand fsync off, so that the disk does not set the pace.\n",
+         folders\nand fsync off. This build is not optimised: `make bench` measures speed.\n",
         binaries.version
     ));
     let (mut primary, standby) = start_clusters(screen, version, args).await?;
@@ -42,10 +42,15 @@ pub(crate) async fn run(args: &Args) -> Result<bool> {
         .args(["--primary-endpoints", &primary.client_endpoints().join(",")]);
     add_learner(screen, &primary, &builder.peer_url()).await?;
     let mut syncer = start_syncer(screen, builder, &primary, &standby).await?;
+    let service = Service::register(screen, &primary).await?;
     let outcome = work(screen, args, &mut primary, &mut syncer).await?;
-    let equal = compare(screen, &primary, &standby).await?;
     summary(screen, &outcome);
-    Ok(equal)
+    if !compare(screen, &primary, &standby).await? {
+        return Ok(false);
+    }
+    promote(screen, &mut primary, &standby).await?;
+    service.go_on(screen, &standby).await?;
+    Ok(true)
 }
 
 async fn start_clusters(
@@ -260,7 +265,7 @@ fn summary(screen: &mut Screen, outcome: &Outcome) {
     let watcher = &outcome.watcher;
     let writes = thousands(watcher.last.revision.unsigned_abs().saturating_sub(1));
     screen.say(format!(
-        "\nSummary\n   operations   {} by {CLIENTS} clients in {}\n   writes       {writes} revisions of \
+        "\n   operations   {} by {CLIENTS} clients in {}\n   writes       {writes} revisions of \
          the primary\n   batches      {}, the largest of {} operations\n   lag          at most {} \
          entries, {:.3} s\n   caught up    {} after the work ended",
         thousands(outcome.operations),

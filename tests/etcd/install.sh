@@ -6,7 +6,8 @@
 #   tests/etcd/install.sh [VERSION...]
 #
 # VERSION is a minor release (3.6: the patch release below) or a full one
-# (3.6.14). Without arguments: 3.4 3.5 3.6 3.7.
+# (3.6.14). Without arguments: 3.4 3.5 3.6 3.7. `any` is the release that is
+# quickest to get: one at hand, else the distribution's, else a build of 3.6.
 #
 # For each version one line "<full version> <folder>" is printed on stdout; the
 # folder holds etcd, etcdctl and, from 3.5 on, etcdutl. They are taken from the
@@ -127,6 +128,7 @@ build_with_go() {
     cp "${folder#* }"/etcd{ctl,utl} "$out/" || return 1
     tools=(server:etcd)
   fi
+  say "etcd $version: building it with go, which takes a few minutes"
   mkdir -p "$module"
   (
     cd "$module"
@@ -160,11 +162,12 @@ unpack_debian() {
     for package in ./*.deb; do
       dpkg -x "$package" "$scratch/root" || exit 1
     done
-    cp "$scratch/root/usr/bin/etcd" "$scratch/root/usr/bin/etcdctl" "$out/"
+    cp "$scratch"/root/usr/bin/etcd* "$out/"
   )
 }
 
-# Makes the cache folder of full version $1, verified, in one rename.
+# Makes the cache folder of full version $1, verified, in one rename. The
+# version `packaged` is that of the distribution.
 make_cached() {
   local version="$1" out found
   scratch="$(mktemp -d "$cache/.install.XXXXXX")" || return 1
@@ -172,15 +175,15 @@ make_cached() {
   mkdir "$out" || return 1
   say "etcd $version: installing into $cache/$version"
   case "$version" in
-    3.4.*) unpack_debian "$version" "$out" || return 1 ;;
+    3.4.* | packaged) unpack_debian "$version" "$out" || return 1 ;;
     *) build_with_go "$version" "$out" || return 1 ;;
   esac
   found="$(reported_version "$out/etcd")"
-  if [[ "$found" != "$version" ]]; then
+  if [[ "$version" != packaged && "$found" != "$version" ]]; then
     say "etcd $version: the binary got reports version '${found:-none}'"
     return 1
   fi
-  has_tools "$version" "$out" || return 1
+  has_tools "$found" "$out" || return 1
   # Whoever renames first wins; a folder that exists is complete and verified.
   mv -T "$out" "$cache/$version" 2>/dev/null || [[ -x "$cache/$version/etcd" ]]
 }
@@ -201,8 +204,29 @@ install_cached() {
   echo "$version $cache/$version"
 }
 
+# Prints the line for folder $1 if it holds a supported release.
+from_folder() {
+  local found
+  found="$(reported_version "$1/etcd")"
+  [[ "$found" == 3.[4-7].* ]] && has_tools "$found" "$1" && echo "$found $1"
+}
+
+install_any() {
+  local minor
+  for minor in 3.7 3.6 3.5 3.4; do
+    if from_variable "$minor" || from_path "$minor" || from_folder "$cache/$(full_version "$minor")"; then
+      return 0
+    fi
+  done
+  { install_cached packaged >/dev/null && from_folder "$cache/packaged"; } || install 3.6
+}
+
 install() {
   local wanted="$1" version status=0
+  if [[ "$wanted" == any ]]; then
+    install_any
+    return
+  fi
   version="$(full_version "$wanted")" || return 1
   from_variable "$wanted" || status=$?
   case "$status" in
