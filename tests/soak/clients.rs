@@ -103,7 +103,8 @@ async fn switched(
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = report("switch", &standby, &args).await?;
     println!("{:#}", done["steps"]);
-    ensure!(done["clients"] == "same", "{done}");
+    // The standby was not seeded, so its first revisions were merged.
+    ensure!(done["clients"] == "merged", "{done}");
 
     let seen = clients.moved_to(&standby).await?;
     check_locks(&seen)?;

@@ -119,7 +119,10 @@ impl World {
             }
         }
         let clients = done["clients"].as_str();
-        ensure!(matches!(clients, Some("same" | "same_but_locks")), "{done}");
+        ensure!(
+            matches!(clients, Some("same" | "merged" | "merged_but_locks")),
+            "{done}"
+        );
         let client = self.clusters[to].0.client().await?;
         self.place.send_replace(Some(client));
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -16,7 +16,7 @@ use crate::snapshot::{self, Contents, Made};
 use super::piece::{Piece, Row};
 
 /// So many compacted revisions are written as one, in memory, and the history after them is still
-/// replayed. A promotion may compact a few beyond the old primary, which needs them on its way back.
+/// replayed. An old primary lacks a few such when it rejoins: the promotion compacted them.
 const GAP_MAX: i64 = 100;
 
 /// Whether the snapshot has all, or nearly all, that happened since `held`.

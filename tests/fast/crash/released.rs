@@ -15,6 +15,7 @@ use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replay::offline::{MemberDir, Recovery};
 use etcd_syncer::replica::{Revisions, resync};
+use etcd_syncer::switchover::opening;
 use tokio::time::sleep;
 
 use super::primary::Primary;
@@ -24,8 +25,9 @@ use super::{promotion, stream};
 use crate::fast::fake_standby::{FakeStandby, Kept};
 use crate::fast::requests::{log, put};
 
-const WITH_LEASES: &str = "61993ad";
-const LEASELESS: &str = "39c31c0";
+const WITH_LEASES: &str = "released/61993ad/stored";
+const LEASELESS: &str = "released/39c31c0/stored";
+const EXACT: &str = "format-5";
 
 fn bytes(hex: &str) -> Bytes {
     let pairs = hex.as_bytes().chunks(2);
@@ -34,8 +36,8 @@ fn bytes(hex: &str) -> Bytes {
 }
 
 fn folder(release: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/released");
-    folder.join(release).join("stored")
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
+    folder.join(release)
 }
 
 /// A standby as a file of a release has it. The README beside it says what is in each line.
@@ -63,6 +65,20 @@ fn stored(release: &str, phase: &str) -> FakeStandby {
     }
     drop(state);
     standby
+}
+
+/// The file for [`stored`].
+fn text_of(standby: &FakeStandby) -> String {
+    let hex =
+        |bytes: &Bytes| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
+    let state = standby.state();
+    let mut text = format!("revision {}\n", state.revision);
+    for (key, kept) in &state.keys {
+        let numbers = [kept.created, kept.modified, kept.version, kept.lease.0];
+        let numbers = numbers.map(|number| number.to_string()).join(" ");
+        text += &format!("{} {} {numbers}\n", hex(key), hex(&kept.value));
+    }
+    text
 }
 
 fn leased(standby: &FakeStandby) -> Vec<Bytes> {
@@ -233,6 +249,45 @@ async fn a_promotion_is_finished_from_every_step() {
             Step::Open,
             "{phase}"
         );
+    }
+}
+
+/// With `ETCD_SYNCER_TEST_STORE=FOLDER` it writes the files of the present format there.
+#[tokio::test(start_paused = true)]
+async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
+    let way = Way::new(FakeStandby::new(), Counted::Writes, []);
+    let setup = Setup {
+        sizes: Sizes::default(),
+        at_a_time: 4,
+        revisions: Revisions::Same,
+    };
+    let mut process = Process::begin_merging(way.clone(), setup, Duration::ZERO).await;
+    process
+        .stream_last(log(
+            (0..510).map(|number| put(&(number % 30).to_string(), "v", 0))
+        ))
+        .await;
+    let frozen = opening::Primary {
+        seen: 511,
+        can_go_on: true,
+    };
+    for phase in ["merged", "promotion-open"] {
+        if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
+            let file = Path::new(&folder).join(format!("{phase}.txt"));
+            std::fs::write(file, text_of(&way.keys)).unwrap();
+        }
+        for way in [&way, &Way::new(stored(EXACT, phase), Counted::Writes, [])] {
+            promotion::promote_after(way, frozen).await.unwrap();
+            let standby = way.keys.state();
+            let record = &standby.keys[&reserved::promotion_key(STREAM)].value;
+            let record = Promotion::decode(record).unwrap();
+            let merged = record.checkpoint.merged.unwrap();
+            assert_eq!(
+                (merged.first.0, merged.last.0, record.rewritten_keys),
+                (2, 511, 30),
+                "{phase}"
+            );
+        }
     }
 }
 
