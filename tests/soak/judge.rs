@@ -48,6 +48,9 @@ struct Verdict {
     events: u64,
     compacted_reads: u64,
     compacted_watches: u64,
+    /// Old reads with the right values, and mod revisions that a reported merge has changed.
+    #[serde(skip)]
+    renumbered_reads: u64,
     violations: BTreeMap<String, Finding>,
 }
 
@@ -71,6 +74,13 @@ impl fmt::Display for Verdict {
             self.compacted_reads,
             self.compacted_watches
         )?;
+        if self.renumbered_reads > 0 {
+            write!(
+                f,
+                "; {} old reads with merged mod revisions",
+                self.renumbered_reads
+            )?;
+        }
         for (kind, Finding { count, example }) in &self.violations {
             write!(f, "; VIOLATION {count} x {kind} ({example})")?;
         }
@@ -85,6 +95,8 @@ struct Pair {
     reverse: Option<Syncer>,
     primary: Cluster,
     standby: Cluster,
+    /// A move has reported merged revisions, and so announced other mod revisions.
+    has_merged: bool,
 }
 
 impl Pair {
@@ -98,6 +110,7 @@ impl Pair {
             clients,
             syncer,
             reverse: None,
+            has_merged: false,
             primary,
             standby,
         })
@@ -166,6 +179,13 @@ impl Pair {
             }
         }
         let mut verdict: Verdict = serde_json::from_value(self.clients.ask("verdict").await?)?;
+        self.has_merged |= report["clients"] == "merged";
+        if self.has_merged {
+            let announced = verdict
+                .violations
+                .remove("other mod revision in an old read");
+            verdict.renumbered_reads = announced.map_or(0, |finding| finding.count);
+        }
         if report["clients"] == "same" && verdict.compacted_watches > 0 {
             let finding = Finding {
                 count: verdict.compacted_watches,

@@ -8,16 +8,17 @@ import (
 type violation string
 
 const (
-	lostWrite       violation = "lost write"
-	lowerRevision   violation = "lower revision"
-	staleRead       violation = "stale read"
-	wrongOldRead    violation = "wrong read at an old revision"
-	notLinearizable violation = "not linearizable"
-	undecided       violation = "linearizability undecided"
-	missedEvent     violation = "missed event"
-	repeatedEvent   violation = "repeated event"
-	inventedEvent   violation = "invented event"
-	reorderedEvent  violation = "reordered event"
+	lostWrite        violation = "lost write"
+	lowerRevision    violation = "lower revision"
+	staleRead        violation = "stale read"
+	wrongOldRead     violation = "wrong read at an old revision"
+	otherModRevision violation = "other mod revision in an old read"
+	notLinearizable  violation = "not linearizable"
+	undecided        violation = "linearizability undecided"
+	missedEvent      violation = "missed event"
+	repeatedEvent    violation = "repeated event"
+	inventedEvent    violation = "invented event"
+	reorderedEvent   violation = "reordered event"
 )
 
 type finding struct {
@@ -101,6 +102,9 @@ func (v *verdict) checkRead(h *history, r read) {
 	}
 	expected := h.at(r.prefix, r.revision)
 	if keys := differingKeys(expected, r.found); len(keys) > 0 {
+		if r.old && maps.EqualFunc(expected, r.found, func(a, b event) bool { return a.value == b.value }) {
+			kind = otherModRevision
+		}
 		v.add(kind, "at %d: got %v, expected %v", r.revision, r.found[keys[0]], expected[keys[0]])
 	}
 }

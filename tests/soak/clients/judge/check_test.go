@@ -68,6 +68,9 @@ func TestCheck(t *testing.T) {
 	expect("old value", func(r *record) { r.reads[0].found["a"] = a2 }, staleRead, notLinearizable)
 	expect("old value and revision", func(r *record) { r.reads[1].old = false }, notLinearizable)
 	expect("merged past", func(r *record) { r.reads[1].found["a"] = a3 }, wrongOldRead)
+	expect("merged mod revision", func(r *record) {
+		r.reads[1].found["a"] = event{"a", a2.value, 1}
+	}, otherModRevision)
 	expect("gap", deliver(a2, b9), missedEvent)
 	expect("silent watch", deliver(a2, a3), missedEvent)
 	expect("gap before compacted", func(r *record) {
