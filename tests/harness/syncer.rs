@@ -264,6 +264,11 @@ impl Syncer {
         self.settings.status_address()
     }
 
+    /// The id of its latest process.
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Its data folder.
     pub fn data_dir(&self) -> &Path {
         &self.settings.data_dir
