@@ -32,6 +32,7 @@ mod program;
 mod registry;
 mod repairs;
 mod revision_costs;
+mod schedules;
 mod sizes;
 mod snapshots;
 mod switches;

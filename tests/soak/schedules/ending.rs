@@ -1,0 +1,88 @@
+//! Opens the standby under load, and holds it to the report and to the primary's history.
+
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::history::History;
+use super::monitor::keys_at;
+use super::plan::Ending;
+use super::stage::{PATIENCE, Stage};
+use crate::harness::{Stored, eventually, report};
+
+impl Stage {
+    pub(super) async fn end(&mut self, ending: Ending) -> Result<()> {
+        let report = match ending {
+            Ending::Switch => self.open("switch").await?,
+            Ending::Promote => {
+                let mut members = 0..self.setup.primary_members;
+                members
+                    .clone()
+                    .try_for_each(|member| self.primary.kill(member))?;
+                let report = self.open("promote").await?;
+                // Its history is the reference.
+                members.try_for_each(|member| self.primary.spawn(member))?;
+                report
+            }
+        };
+        self.stop_tasks().await?;
+        self.primary_history.update(&self.primary).await?;
+        let judged = self.judge(ending, &report).await;
+        judged.with_context(|| report.to_string())?;
+        self.tally.add(
+            format!("ending: {ending:?}, clients {}", report["clients"]),
+            1,
+        );
+        Ok(())
+    }
+
+    /// Repeats the command: a standby that is still recovering may be refused.
+    async fn open(&self, verb: &str) -> Result<Value> {
+        let endpoints = self.primary.client_endpoints().join(",");
+        let args = ["--yes", "--primary-endpoints", &endpoints];
+        eventually("the standby is open", PATIENCE, async || {
+            let opened = report(verb, &self.standby, &args).await;
+            opened.inspect_err(|error| {
+                println!("  {verb} refused: {error:#}");
+                self.tally.add(format!("refusals of {verb}"), 1);
+            })
+        })
+        .await
+    }
+
+    async fn judge(&self, ending: Ending, report: &Value) -> Result<()> {
+        let revision = report["revision"].as_i64().context("no revision")?;
+        let due = match ending {
+            Ending::Switch => self.primary_history.last,
+            Ending::Promote => self.equal_at.load(Ordering::Relaxed),
+        };
+        ensure!(revision >= due, "revisions up to {due} are lost");
+        let client = self.standby.client().await?;
+        let reading = eventually("the standby answers", PATIENCE, async || {
+            keys_at(&client, 0).await
+        });
+        let (wanted, (found, _)) = (self.primary_history.keys_at(revision), reading.await?);
+        let is_same = report["clients"] == "same";
+        let seen = |kv: &Stored| {
+            let mod_revision = (is_same && kv.lease == 0).then_some(kv.mod_revision);
+            (kv.value.clone(), kv.lease, mod_revision)
+        };
+        for key in wanted.keys().chain(found.keys()) {
+            let (wanted, found, key) = (wanted.get(key), found.get(key), key.escape_ascii());
+            ensure!(
+                wanted.map(seen) == found.map(seen),
+                "{key}: primary {wanted:?}, standby {found:?}"
+            );
+        }
+        if self.setup.is_aligned {
+            // Merged or not, each revision that a client can still watch must be the primary's.
+            let mut served = History::default();
+            served.update(&self.standby).await?;
+            let count = self.primary_history.compare(&served, 1..=revision, true)?;
+            self.tally
+                .add("revisions with equal events, once open", count);
+        }
+        Ok(())
+    }
+}

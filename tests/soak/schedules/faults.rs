@@ -1,0 +1,141 @@
+//! Injects faults, and heals them.
+
+use anyhow::{Context, Result, ensure};
+
+use super::host;
+use super::plan::{Fault, Process, Side};
+use super::proxy::Condition;
+use super::stage::{PATIENCE, Stage, workload};
+use crate::harness::{Cluster, Syncer, Version, eventually};
+
+const DEFAULT_QUOTA: u64 = 2 << 30;
+
+impl Stage {
+    pub(super) async fn inject(&mut self, fault: Fault) -> Result<()> {
+        match fault {
+            Fault::Link(route, direction, condition) => {
+                self.proxies.set(route, direction, condition)
+            }
+            Fault::Kill(Process::Syncer(number)) => kill(&mut self.syncers[number])?,
+            Fault::Stop(Process::Syncer(number)) => self.syncers[number].pause()?,
+            Fault::Kill(Process::Member(side, member)) => self.cluster(side).kill(member)?,
+            Fault::Stop(Process::Member(side, member)) => self.cluster(side).pause(member)?,
+            Fault::MoveLeader(side) => {
+                let next = (self.cluster(side).leader().await? + 1) % self.setup.members(side);
+                self.cluster(side).move_leader(next).await?;
+            }
+            Fault::ExtraMember(side) => self.add_leader(side).await?,
+            Fault::ReplaceLearner => {
+                self.syncers.iter_mut().try_for_each(kill)?;
+                self.primary.remove_member(self.learner).await?;
+                self.add_learner().await?;
+                self.syncers.iter_mut().try_for_each(Syncer::respawn)?;
+            }
+            Fault::Upgrade(side) => self.upgrade(side).await?,
+            Fault::Quota(side) => restart_with_quota(self.cluster(side), 1)?,
+            Fault::DiskFull(number) => self.hosts[number].fill_disk()?,
+            Fault::Clock(number, offset) => self.hosts[number].set_clock(offset)?,
+            Fault::Burst(requests) => {
+                let burst = workload(self.setup.seed ^ requests as u64).operations(requests);
+                burst.run(&self.primary).await?;
+            }
+            Fault::Compact => self.compact().await?,
+        }
+        Ok(())
+    }
+
+    pub(super) async fn heal(&mut self, fault: Fault) -> Result<()> {
+        match fault {
+            Fault::Link(route, direction, _) => self.proxies.set(route, direction, Condition::Open),
+            Fault::Kill(Process::Syncer(number)) => self.syncers[number].respawn()?,
+            Fault::Stop(Process::Syncer(number)) => self.syncers[number].resume()?,
+            Fault::Kill(Process::Member(side, member)) => self.cluster(side).spawn(member)?,
+            Fault::Stop(Process::Member(side, member)) => self.cluster(side).resume(member)?,
+            Fault::ExtraMember(side) => {
+                self.wait_for_clusters().await?;
+                let cluster = self.cluster(side);
+                // Of two voters, a leader that removes itself can leave the other without a quorum.
+                cluster.move_leader(0).await?;
+                cluster
+                    .remove_member(cluster.member_id(cluster.size() - 1)?)
+                    .await?;
+            }
+            Fault::Quota(side) => {
+                let cluster = self.cluster(side);
+                restart_with_quota(cluster, DEFAULT_QUOTA)?;
+                eventually("no alarm is left", PATIENCE, async || {
+                    let disarmed = cluster.etcdctl(&["alarm", "disarm"]).await?;
+                    ensure!(disarmed.trim().is_empty(), "{disarmed}");
+                    Ok(())
+                })
+                .await?;
+            }
+            Fault::DiskFull(number) => self.hosts[number].free_disk()?,
+            Fault::Clock(number, _) => self.hosts[number].set_clock(0)?,
+            Fault::MoveLeader(_)
+            | Fault::ReplaceLearner
+            | Fault::Upgrade(_)
+            | Fault::Burst(_)
+            | Fault::Compact => {}
+        }
+        Ok(())
+    }
+
+    async fn add_leader(&mut self, side: Side) -> Result<()> {
+        let member = self.cluster(side).add_member().await?;
+        if side == Side::Primary {
+            let url = self.primary.peer_urls().pop().context("no member")?;
+            self.advertise_proxy(member, &url).await?;
+        }
+        self.cluster(side).move_leader(member).await
+    }
+
+    async fn upgrade(&mut self, side: Side) -> Result<()> {
+        let next = Version::ALL.into_iter().find(|next| *next > self.version);
+        let next = next.unwrap_or(self.version);
+        for member in running(self.cluster(side))? {
+            // A graceful stop waits for the streams of a syncer that is stopped.
+            self.cluster(side).kill(member)?;
+            self.cluster(side).spawn_as(member, next).await?;
+            self.wait_for_clusters().await?;
+        }
+        Ok(())
+    }
+
+    async fn compact(&mut self) -> Result<()> {
+        self.compare_histories().await?;
+        let mut client = self.primary.client().await?;
+        eventually("the primary is compacted", PATIENCE, async || {
+            self.primary_history.update(&self.primary).await?;
+            client.compact(self.primary_history.last, None).await?;
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// Fails if the syncer has ended by itself, which its restart would hide.
+fn kill(syncer: &mut Syncer) -> Result<()> {
+    let ended = syncer.exit_status()?;
+    ensure!(ended.is_none(), "a syncer ended with {ended:?}");
+    host::kill(syncer)
+}
+
+fn running(cluster: &mut Cluster) -> Result<Vec<usize>> {
+    let mut members = Vec::new();
+    for member in 0..cluster.size() {
+        if cluster.is_running(member)? {
+            members.push(member);
+        }
+    }
+    Ok(members)
+}
+
+fn restart_with_quota(cluster: &mut Cluster, bytes: u64) -> Result<()> {
+    cluster.add_arg(&format!("--quota-backend-bytes={bytes}"));
+    for member in running(cluster)? {
+        cluster.kill(member)?;
+        cluster.spawn(member)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! The events of a cluster by revision, as a watch delivers them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use etcd_client::{Client, KeyValue, WatchOptions};
+use tokio::time::timeout;
+
+use super::stage::PATIENCE;
+use crate::harness::{Cluster, Keys, META_PREFIX, Stored, eventually};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+
+/// The last state of each key that a revision changed; None if that is its deletion.
+type Changes = BTreeMap<Bytes, Option<Stored>>;
+
+#[derive(Default)]
+pub(super) struct History {
+    /// Without revisions that were compacted before they were read.
+    revisions: BTreeMap<i64, Changes>,
+    /// Keys that one revision changed twice. A standby gets only their last state.
+    twice: BTreeMap<Bytes, BTreeSet<i64>>,
+    /// The revision up to which it was read.
+    pub(super) last: i64,
+}
+
+pub(super) fn stored(kv: &KeyValue) -> Stored {
+    Stored {
+        value: kv.value().to_vec(),
+        create_revision: kv.create_revision(),
+        mod_revision: kv.mod_revision(),
+        version: kv.version(),
+        lease: kv.lease(),
+    }
+}
+
+pub(super) async fn revision(client: &Client) -> Result<i64> {
+    let answer = client.kv_client().get("any", None).await?;
+    Ok(answer.header().context("no header")?.revision())
+}
+
+impl History {
+    /// Reads on, up to the cluster's revision.
+    pub(super) async fn update(&mut self, cluster: &Cluster) -> Result<()> {
+        eventually("the history is read", PATIENCE, async || {
+            let client = cluster.client().await?;
+            let end = revision(&client).await?;
+            self.last = self.last.max(1);
+            while self.last < end {
+                self.watch(&client, end).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Ends early at a compaction.
+    async fn watch(&mut self, client: &Client, end: i64) -> Result<()> {
+        // The first revision is skipped: if it is the compact revision, it may lack deletions.
+        let start = self.last;
+        let options = WatchOptions::new()
+            .with_all_keys()
+            .with_start_revision(start);
+        let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
+        let mut watch = watcher.watch("", Some(options)).await?;
+        while self.last < end {
+            let answer = timeout(ANSWER_WITHIN, watch.message()).await??;
+            let answer = answer.context("the watch has ended")?;
+            if answer.compact_revision() > 0 {
+                self.last = answer.compact_revision();
+                break;
+            }
+            let events = answer.events().iter().filter_map(|event| event.kv());
+            events
+                .filter(|kv| kv.mod_revision() > start)
+                .for_each(|kv| self.add(kv));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, kv: &KeyValue) {
+        self.last = kv.mod_revision();
+        let changes = self.revisions.entry(self.last).or_default();
+        let key = Bytes::copy_from_slice(kv.key());
+        let state = (kv.version() > 0).then(|| stored(kv));
+        if !key.starts_with(META_PREFIX) && changes.insert(key.clone(), state).is_some() {
+            self.twice.entry(key).or_default().insert(self.last);
+        }
+    }
+
+    /// The keys at a revision, of a history without gaps.
+    pub(super) fn keys_at(&self, revision: i64) -> Keys {
+        let changes = self.revisions.range(..=revision).flat_map(|(_, all)| all);
+        let latest: BTreeMap<_, _> = changes.collect();
+        let present = latest
+            .into_iter()
+            .filter_map(|(key, state)| Some((key.to_vec(), state.clone()?)));
+        present.collect()
+    }
+
+    /// Holds the standby to the primary's events in those of `revisions` that both have, and counts
+    /// them. After a merge, versions and create revisions may differ.
+    pub(super) fn compare(
+        &self,
+        standby: &Self,
+        revisions: impl Iterator<Item = i64>,
+        was_merged: bool,
+    ) -> Result<usize> {
+        let mut compared = 0;
+        for revision in revisions {
+            let both = self
+                .revisions
+                .get(&revision)
+                .zip(standby.revisions.get(&revision));
+            let Some((wanted, found)) = both else {
+                continue;
+            };
+            for key in wanted.keys().chain(found.keys()) {
+                let (wanted, found, twice) = (wanted.get(key), found.get(key), self.twice.get(key));
+                let is_same = match (wanted, found) {
+                    (Some(Some(a)), Some(Some(b))) => {
+                        let counts = |kv: &Stored| (kv.create_revision, kv.version);
+                        a.value == b.value
+                            && (was_merged || twice.is_some() || counts(a) == counts(b))
+                    }
+                    // Created and deleted by one transaction.
+                    (Some(None), None) => twice.is_some_and(|all| all.contains(&revision)),
+                    _ => wanted == found,
+                };
+                ensure!(
+                    is_same,
+                    "{key:?} in revision {revision}: primary {wanted:?}, standby {found:?}"
+                );
+            }
+            compared += 1;
+        }
+        Ok(compared)
+    }
+}

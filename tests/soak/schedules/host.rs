@@ -1,0 +1,92 @@
+//! A small disk and a wall clock that belong to one syncer.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use tempfile::TempDir;
+
+use crate::harness::{Syncer, SyncerBuilder};
+
+const DISK_BYTES: u64 = 32 << 20;
+
+pub(super) struct Host(TempDir);
+
+pub(super) fn faketime_library() -> Result<PathBuf> {
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let folders = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"];
+    let files = folders.map(|folder| PathBuf::from(folder).join("faketime/libfaketimeMT.so.1"));
+    let found = files.into_iter().find(|file| file.exists());
+    found.context("fault schedules set clocks with libfaketime: install that package")
+}
+
+/// Kills the syncer, and removes the shared memory that libfaketime then leaves behind.
+pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
+    syncer.kill()?;
+    for name in ["faketime_shm", "sem.faketime_sem"] {
+        let file = format!("/dev/shm/{name}_{}", syncer.pid());
+        if fs::exists(&file)? {
+            fs::remove_file(file)?;
+        }
+    }
+    Ok(())
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let output = command.output()?;
+    ensure!(output.status.success(), "{command:?}: {output:?}");
+    Ok(())
+}
+
+impl Host {
+    pub(super) fn new() -> Result<Self> {
+        let host = Self(TempDir::with_prefix("etcd-syncer-host-")?);
+        fs::create_dir(host.path("disk"))?;
+        let size = format!("size={DISK_BYTES}");
+        let args = ["-t", "tmpfs", "-o", &size, "tmpfs"];
+        run(Command::new("mount").args(args).arg(host.path("disk")))?;
+        host.set_clock(0)?;
+        Ok(host)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Gives the syncer this disk and this clock.
+    pub(super) fn equip(&self, syncer: SyncerBuilder) -> Result<SyncerBuilder> {
+        Ok(syncer
+            .data_dir(&self.path("disk/data"))
+            .env("LD_PRELOAD", faketime_library()?)
+            .env("FAKETIME_TIMESTAMP_FILE", self.path("clock"))
+            .env("FAKETIME_CACHE_DURATION", "1")
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1"))
+    }
+
+    pub(super) fn set_clock(&self, offset_seconds: i32) -> Result<()> {
+        fs::write(self.path("clock.new"), format!("{offset_seconds:+}\n"))?;
+        Ok(fs::rename(self.path("clock.new"), self.path("clock"))?)
+    }
+
+    pub(super) fn fill_disk(&self) -> Result<()> {
+        let mut filler = File::create(self.path("disk/filler"))?;
+        match io::copy(&mut io::repeat(0).take(DISK_BYTES + 1), &mut filler) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+            other => bail!("the disk is not full: {other:?}"),
+        }
+    }
+
+    pub(super) fn free_disk(&self) -> Result<()> {
+        Ok(fs::remove_file(self.path("disk/filler"))?)
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        if let Err(error) = run(Command::new("umount").arg(self.path("disk"))) {
+            println!("{error:#}");
+        }
+    }
+}

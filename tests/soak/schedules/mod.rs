@@ -1,0 +1,140 @@
+//! Faults by schedule: a seed draws two clusters, one or two syncers, rounds of combined faults,
+//! and a `switch` or a `promote` at the end. Needs root, for a tmpfs, and libfaketime.
+//!
+//! Each release plays new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays one
+//! schedule: the same faults and requests, with the timing of the day.
+
+mod ending;
+mod faults;
+mod history;
+mod host;
+mod monitor;
+mod plan;
+mod proxy;
+mod stage;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use tokio::time::sleep;
+
+use self::plan::Schedule;
+use self::stage::Stage;
+use crate::harness::Version;
+
+/// The default of `ETCD_SYNCER_TEST_MINUTES`.
+const MINUTES: u64 = 3;
+
+/// Counts of faults, comparisons and endings, by name.
+#[derive(Clone, Default)]
+struct Tally(Arc<Mutex<BTreeMap<String, usize>>>);
+
+impl Tally {
+    fn add(&self, name: impl Into<String>, count: usize) {
+        *self.0.lock().unwrap().entry(name.into()).or_default() += count;
+    }
+
+    fn print(&self) {
+        for (name, count) in self.0.lock().unwrap().iter() {
+            println!("{count:>8}  {name}");
+        }
+    }
+}
+
+async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
+    stage.wait_in_sync().await?;
+    for round in &schedule.rounds {
+        let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now());
+        println!("  {now} {round:?}");
+        for fault in &round.faults {
+            let injected = Box::pin(stage.inject(*fault)).await;
+            injected.with_context(|| format!("inject {fault:?}"))?;
+            stage.tally.add(format!("fault: {}", fault.kind()), 1);
+            sleep(round.stagger).await;
+        }
+        sleep(round.hold).await;
+        for fault in round.faults.iter().rev() {
+            sleep(round.stagger).await;
+            let healed = Box::pin(stage.heal(*fault)).await;
+            healed.with_context(|| format!("heal {fault:?}"))?;
+        }
+        stage.wait_for_clusters().await?;
+        if let Some(rest) = round.rest {
+            stage.wait_in_sync().await?;
+            sleep(rest).await;
+            stage.compare_histories().await?;
+        }
+        stage.check_tasks()?;
+    }
+    Box::pin(stage.end(schedule.ending)).await
+}
+
+async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()> {
+    let mut stage = Box::pin(Stage::start(version, schedule, tally.clone())).await?;
+    let played = Box::pin(play_rounds(&mut stage, schedule)).await;
+    for syncer in &mut stage.syncers {
+        host::kill(syncer)?;
+        tally.add("snapshots installed", syncer.installations()?.len());
+        let merges = syncer.log()?.matches("revisions are merged").count();
+        tally.add("merges", merges);
+    }
+    if played.is_err() {
+        println!("  logs are in {}", stage.save_logs()?.display());
+    }
+    played
+}
+
+fn setting(name: &str) -> Result<Option<u64>> {
+    let text = std::env::var(name).ok();
+    let number = text.map(|text| text.parse()).transpose();
+    number.with_context(|| format!("{name} is not a number"))
+}
+
+async fn play_seeds(version: Version) -> Result<()> {
+    let replayed = setting("ETCD_SYNCER_TEST_SEED")?;
+    let minutes = setting("ETCD_SYNCER_TEST_MINUTES")?.unwrap_or(MINUTES);
+    host::faketime_library()?;
+    let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
+    loop {
+        let seed = replayed.unwrap_or_else(|| fastrand::u32(..).into());
+        let schedule = Schedule::draw(seed);
+        println!(
+            "etcd {version}: {:?}, {:?}",
+            schedule.setup, schedule.ending
+        );
+        if let Err(error) = play(version, &schedule, &tally).await {
+            println!("FAILED on {version} with ETCD_SYNCER_TEST_SEED={seed}: {error:#}");
+            failed.push(seed);
+        }
+        tally.add("schedules", 1);
+        if replayed.is_some() || started.elapsed() >= Duration::from_mins(minutes) {
+            break;
+        }
+    }
+    println!("etcd {version}, {:.0?}:", started.elapsed());
+    tally.print();
+    ensure!(failed.is_empty(), "failed seeds: {failed:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn on_3_4() -> Result<()> {
+    play_seeds(Version::V3_4).await
+}
+
+#[tokio::test]
+async fn on_3_5() -> Result<()> {
+    play_seeds(Version::V3_5).await
+}
+
+#[tokio::test]
+async fn on_3_6() -> Result<()> {
+    play_seeds(Version::V3_6).await
+}
+
+#[tokio::test]
+async fn on_3_7() -> Result<()> {
+    play_seeds(Version::V3_7).await
+}

@@ -1,0 +1,121 @@
+//! Asks a syncer for `/insync` every 200 ms, and compares both clusters after each yes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, GetOptions};
+use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer::pipeline::reserved;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::Tally;
+use super::history::stored;
+use crate::harness::{Keys, STREAM, http_get, key_differences};
+
+const PERIOD: Duration = Duration::from_millis(200);
+const READ_WITHIN: Duration = Duration::from_secs(2);
+/// A standby that is proven in sync has every write of this age. A proof holds for 5 s.
+const STALE_MAX: Duration = Duration::from_secs(15);
+
+pub(super) struct Monitor {
+    pub(super) status_address: String,
+    pub(super) primary: Client,
+    pub(super) standby: Client,
+    pub(super) has_proof: bool,
+    /// The highest revision at which both sides were equal.
+    pub(super) equal_at: Arc<AtomicI64>,
+    pub(super) tally: Tally,
+}
+
+struct Sample {
+    checkpoint: Checkpoint,
+    differences: Vec<String>,
+    primary_revision: i64,
+}
+
+/// The checkpoint, and the standby's revision at which it was read.
+pub(super) async fn checkpoint(standby: &Client) -> Result<(Checkpoint, i64)> {
+    let key = reserved::checkpoint_key(STREAM);
+    let answer = standby.kv_client().get(key, None).await?;
+    let record = answer.kvs().first().context("no checkpoint")?;
+    let revision = answer.header().context("no header")?.revision();
+    Ok((Checkpoint::decode(record.value())?, revision))
+}
+
+/// The workload's keys at a revision, and the cluster's latest revision.
+pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64)> {
+    let options = GetOptions::new().with_prefix().with_revision(revision);
+    let answer = client.kv_client().get("work/", Some(options)).await?;
+    let keys = answer
+        .kvs()
+        .iter()
+        .map(|kv| (kv.key().to_vec(), stored(kv)));
+    Ok((
+        keys.collect(),
+        answer.header().context("no header")?.revision(),
+    ))
+}
+
+impl Monitor {
+    /// Ends only with a violation.
+    pub(super) async fn run(self) -> Result<()> {
+        let mut ticks = interval(PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut seen = Vec::<(Instant, i64)>::new();
+        loop {
+            ticks.tick().await;
+            let asked = Instant::now();
+            let answer = http_get(&self.status_address, "/insync").await;
+            if !answer.is_ok_and(|answer| answer.status == 200) {
+                self.tally.add("/insync: no, or no answer", 1);
+                continue;
+            }
+            let Some(sample) = self.try_sample().await? else {
+                self.tally
+                    .add("/insync: yes, and a side could not be read", 1);
+                continue;
+            };
+            let (revision, differences) = (sample.checkpoint.revision.0, sample.differences);
+            ensure!(
+                differences.is_empty(),
+                "in sync at revision {revision}: {differences:?}"
+            );
+            let old = seen.iter().rfind(|(time, _)| *time + STALE_MAX < asked);
+            if let Some((_, due)) = old.filter(|_| self.has_proof) {
+                ensure!(
+                    revision >= *due,
+                    "in sync at {revision}, {STALE_MAX:?} after {due}"
+                );
+            }
+            seen.push((Instant::now(), sample.primary_revision));
+            self.equal_at.fetch_max(revision, Ordering::Relaxed);
+            self.tally.add("/insync: yes, and both sides equal", 1);
+        }
+    }
+
+    /// None if a cluster is down or compacted, or an installation has begun since the answer.
+    async fn try_sample(&self) -> Result<Option<Sample>> {
+        match timeout(READ_WITHIN, self.sample()).await {
+            Ok(Ok(sample)) if sample.checkpoint.phase == Phase::Streaming => Ok(Some(sample)),
+            Ok(Err(error)) if error.to_string().contains("future revision") => {
+                Err(error.context("the standby holds a revision that the primary lacks"))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn sample(&self) -> Result<Sample> {
+        let (checkpoint, read_at) = checkpoint(&self.standby).await?;
+        let ((wanted, primary_revision), (found, _)) = tokio::try_join!(
+            keys_at(&self.primary, checkpoint.revision.0),
+            keys_at(&self.standby, read_at)
+        )?;
+        Ok(Sample {
+            checkpoint,
+            differences: key_differences(&wanted, &found),
+            primary_revision,
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! Draws a schedule from a seed. Pure.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::proxy::{Condition, Direction, Route};
+
+/// Enough for a backlog that may be merged.
+const BURST: Range<usize> = 700..1_200;
+const ROUNDS: usize = 12;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Primary,
+    Standby,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Process {
+    Syncer(usize),
+    Member(Side, usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Link(Route, Direction, Condition),
+    /// SIGKILL.
+    Kill(Process),
+    /// SIGSTOP.
+    Stop(Process),
+    /// To the next member.
+    MoveLeader(Side),
+    /// A voter is added and made the leader. Healing removes it.
+    ExtraMember(Side),
+    /// The learner is removed, and added with a new id.
+    ReplaceLearner,
+    /// A rolling restart into the release after the schedule's, if there is one.
+    Upgrade(Side),
+    /// The members restart with a quota that their databases exceed.
+    Quota(Side),
+    /// The data directory of this syncer has no space.
+    DiskFull(usize),
+    /// The wall clock of this syncer is off by so many seconds.
+    Clock(usize, i32),
+    /// So many requests at full speed.
+    Burst(usize),
+    /// The primary is compacted at its revision.
+    Compact,
+}
+
+impl Fault {
+    /// Its name in the tally.
+    pub(super) fn kind(self) -> String {
+        let name = |process| match process {
+            Process::Syncer(_) => "Syncer".to_owned(),
+            Process::Member(side, _) => format!("{side:?}"),
+        };
+        match self {
+            Self::Link(_, direction, Condition::Delayed(_)) => format!("Delayed({direction:?})"),
+            Self::Link(_, direction, condition) => format!("{condition:?}({direction:?})"),
+            Self::Kill(process) => format!("Kill({})", name(process)),
+            Self::Stop(process) => format!("Stop({})", name(process)),
+            Self::DiskFull(_) => "DiskFull".to_owned(),
+            Self::Clock(..) => "Clock".to_owned(),
+            Self::Burst(_) => "Burst".to_owned(),
+            Self::MoveLeader(_)
+            | Self::ExtraMember(_)
+            | Self::ReplaceLearner
+            | Self::Upgrade(_)
+            | Self::Quota(_)
+            | Self::Compact => format!("{self:?}"),
+        }
+    }
+
+    /// Its place in a round: faults that need a quorum come before those that can cost it.
+    fn rank(self) -> u8 {
+        match self {
+            Self::ExtraMember(_) | Self::ReplaceLearner => 0,
+            Self::Link(Route::BetweenVoters, ..)
+            | Self::Kill(Process::Member(..))
+            | Self::Stop(Process::Member(..)) => 4,
+            Self::Link(..)
+            | Self::Kill(_)
+            | Self::Stop(_)
+            | Self::DiskFull(_)
+            | Self::Clock(..) => 1,
+            Self::MoveLeader(_) | Self::Upgrade(_) | Self::Burst(_) | Self::Compact => 2,
+            Self::Quota(_) => 3,
+        }
+    }
+
+    fn excludes(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Kill(a) | Self::Stop(a), Self::Kill(b) | Self::Stop(b)) => a == b,
+            _ => self == other,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) seed: u64,
+    pub(super) primary_members: usize,
+    pub(super) standby_members: usize,
+    pub(super) syncers: usize,
+    /// The primary keeps few entries, so an absence ends with a snapshot.
+    pub(super) cuts_log: bool,
+    /// The syncers get `--primary-endpoints`.
+    pub(super) has_proof: bool,
+    pub(super) is_aligned: bool,
+    pub(super) exact_replay_max: &'static str,
+}
+
+/// Faults that are injected in order, and healed in reverse.
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) faults: Vec<Fault>,
+    /// Between two faults.
+    pub(super) stagger: Duration,
+    /// With all of them at once.
+    pub(super) hold: Duration,
+    /// In sync afterwards. With None the next step meets a stream that is still recovering.
+    pub(super) rest: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Switch,
+    /// The primary is killed first.
+    Promote,
+}
+
+#[derive(Debug)]
+pub(super) struct Schedule {
+    pub(super) setup: Setup,
+    pub(super) rounds: Vec<Round>,
+    pub(super) ending: Ending,
+}
+
+fn pick<T, const N: usize>(rng: &mut Rng, choices: [T; N]) -> T {
+    rng.choice(choices).expect("there are choices")
+}
+
+impl Schedule {
+    pub(super) fn draw(seed: u64) -> Self {
+        let rng = &mut Rng::with_seed(seed);
+        let setup = Setup {
+            seed,
+            primary_members: pick(rng, [1, 1, 3]),
+            standby_members: pick(rng, [1, 1, 1, 1, 3]),
+            syncers: pick(rng, [1, 1, 2]),
+            cuts_log: rng.bool(),
+            has_proof: rng.u8(..4) > 0,
+            is_aligned: rng.u8(..8) > 0,
+            exact_replay_max: pick(rng, ["0s", "1s", "30s", "30s"]),
+        };
+        let mut rounds: Vec<_> = (0..ROUNDS).map(|_| setup.round(rng)).collect();
+        if rng.bool() {
+            rounds.push(setup.backlog(rng));
+        }
+        Self {
+            setup,
+            rounds,
+            ending: pick(rng, [Ending::Switch, Ending::Promote]),
+        }
+    }
+}
+
+impl Setup {
+    pub(super) fn members(self, side: Side) -> usize {
+        match side {
+            Side::Primary => self.primary_members,
+            Side::Standby => self.standby_members,
+        }
+    }
+
+    fn round(self, rng: &mut Rng) -> Round {
+        let mut faults = Vec::<Fault>::new();
+        for _ in 0..rng.u8(1..=5) {
+            let fault = self.fault(rng);
+            if !faults.iter().any(|other| other.excludes(fault)) {
+                faults.push(fault);
+            }
+        }
+        faults.sort_by_key(|fault| fault.rank());
+        Round {
+            faults,
+            stagger: Duration::from_millis(rng.u64(..800)),
+            hold: Duration::from_secs(pick(rng, [0, 1, 3, 7, 12, 20])),
+            rest: (rng.u8(..3) > 0).then(|| Duration::from_secs(rng.u64(1..5))),
+        }
+    }
+
+    /// Leaves a backlog for the ending.
+    fn backlog(self, rng: &mut Rng) -> Round {
+        let silence =
+            |syncer| Fault::Link(Route::ToStandby(syncer), Direction::Out, Condition::Silent);
+        let faults = (0..self.syncers)
+            .map(silence)
+            .chain([Fault::Burst(rng.usize(BURST))]);
+        Round {
+            faults: faults.collect(),
+            stagger: Duration::ZERO,
+            hold: Duration::ZERO,
+            rest: None,
+        }
+    }
+
+    fn fault(self, rng: &mut Rng) -> Fault {
+        let side = pick(rng, [Side::Primary, Side::Standby]);
+        let syncer = rng.usize(..self.syncers);
+        let member = Process::Member(side, rng.usize(..self.members(side)));
+        let process = pick(rng, [Process::Syncer(syncer), member]);
+        match rng.u8(..100) {
+            0..14 => Fault::Kill(process),
+            14..26 => Fault::Stop(process),
+            26..36 if self.members(side) > 1 => Fault::MoveLeader(side),
+            36..40 => Fault::ExtraMember(side),
+            40..42 => Fault::ReplaceLearner,
+            42..45 => Fault::Upgrade(side),
+            45..49 => Fault::Quota(side),
+            49..54 => Fault::DiskFull(syncer),
+            54..59 => Fault::Clock(syncer, pick(rng, [-86_400, -30, 30, 86_400])),
+            59..63 => Fault::Burst(rng.usize(BURST)),
+            63..68 => Fault::Compact,
+            _ => self.link_fault(rng, syncer),
+        }
+    }
+
+    fn link_fault(self, rng: &mut Rng, syncer: usize) -> Fault {
+        let route = match rng.u8(..10) {
+            0 if self.primary_members > 1 => Route::BetweenVoters,
+            1 if self.has_proof => Route::ToPrimaryClients,
+            2 | 3 => Route::ToSyncer(syncer),
+            4..7 => Route::ToPrimaryPeers,
+            _ => Route::ToStandby(syncer),
+        };
+        let delayed = Condition::Delayed(Duration::from_millis(rng.u64(20..1_500)));
+        Fault::Link(
+            route,
+            pick(rng, [Direction::Out, Direction::Back, Direction::Both]),
+            pick(rng, [Condition::Cut, Condition::Silent, delayed]),
+        )
+    }
+}

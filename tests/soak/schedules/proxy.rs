@@ -1,0 +1,165 @@
+//! TCP proxies on the loopback address, with a condition for each direction of each route.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+const CHUNK_BYTES: usize = 16 << 10;
+/// Chunks on their way in one direction, before the sender has to wait.
+const CHUNKS_MAX: usize = 1_024;
+
+/// A group of connections. Numbers are those of syncers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Route {
+    /// From the syncers to the primary's peer ports.
+    ToPrimaryPeers,
+    /// From the primary's voters to the same ports.
+    BetweenVoters,
+    /// From the syncers to the primary's client ports.
+    ToPrimaryClients,
+    /// From the voters and the other syncer to this one's peer port.
+    ToSyncer(usize),
+    /// From this syncer to the standby's client ports.
+    ToStandby(usize),
+}
+
+/// As seen by the side that dials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Direction {
+    Out,
+    Back,
+    Both,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Condition {
+    #[default]
+    Open,
+    /// The next bytes are lost, and end the connection.
+    Cut,
+    Delayed(Duration),
+    /// Bytes arrive only after the fault, even if their sender has died by then.
+    Silent,
+}
+
+type Conditions = HashMap<(Route, Direction), Condition>;
+
+/// Dropping it closes all ports and connections.
+#[derive(Default)]
+pub(super) struct Proxies {
+    conditions: watch::Sender<Conditions>,
+    listeners: JoinSet<()>,
+}
+
+impl Proxies {
+    /// A URL that leads to `url`.
+    pub(super) async fn open(&mut self, route: Route, url: &str) -> Result<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let proxy_url = format!("http://{}", listener.local_addr()?);
+        let target = url.trim_start_matches("http://").to_owned();
+        let conditions = self.conditions.subscribe();
+        self.listeners.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                let (dialer, _) = listener.accept().await.expect("accept a connection");
+                connections.spawn(connect(dialer, target.clone(), route, conditions.clone()));
+                // A connection that fails is closed, which its two ends see.
+                while connections.try_join_next().is_some() {}
+            }
+        });
+        Ok(proxy_url)
+    }
+
+    pub(super) async fn open_all(&mut self, route: Route, urls: &[String]) -> Result<Vec<String>> {
+        let mut opened = Vec::new();
+        for url in urls {
+            opened.push(self.open(route, url).await?);
+        }
+        Ok(opened)
+    }
+
+    pub(super) fn set(&self, route: Route, direction: Direction, condition: Condition) {
+        self.conditions.send_modify(|conditions| {
+            for one in [Direction::Out, Direction::Back] {
+                if direction == one || direction == Direction::Both {
+                    conditions.insert((route, one), condition);
+                }
+            }
+        });
+    }
+}
+
+async fn connect(
+    mut dialer: TcpStream,
+    target: String,
+    mut route: Route,
+    conditions: watch::Receiver<Conditions>,
+) -> Result<()> {
+    let mut server = TcpStream::connect(target).await?;
+    if route == Route::ToPrimaryPeers && is_etcd(&dialer).await? {
+        route = Route::BetweenVoters;
+    }
+    dialer.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let ((from_dialer, to_dialer), (from_server, to_server)) = (dialer.split(), server.split());
+    tokio::try_join!(
+        forward(
+            from_dialer,
+            to_server,
+            (route, Direction::Out),
+            conditions.clone()
+        ),
+        forward(from_server, to_dialer, (route, Direction::Back), conditions),
+    )?;
+    Ok(())
+}
+
+/// Voters and syncers dial the same advertised URL; the user agent tells them apart.
+async fn is_etcd(dialer: &TcpStream) -> Result<bool> {
+    let mut head = [0; 512];
+    let length = dialer.peek(&mut head).await?;
+    Ok(String::from_utf8_lossy(&head[..length]).contains("Go-http-client"))
+}
+
+async fn forward(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    lane: (Route, Direction),
+    mut conditions: watch::Receiver<Conditions>,
+) -> Result<()> {
+    let (queue, mut queued) = mpsc::channel(CHUNKS_MAX);
+    let reading = async move {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        loop {
+            // A reset travels like the end of the stream: as an empty chunk, behind the data.
+            let length = from.read(&mut buffer).await.unwrap_or(0);
+            queue
+                .send((Instant::now(), buffer[..length].to_vec()))
+                .await?;
+            if length == 0 {
+                return anyhow::Ok(());
+            }
+        }
+    };
+    let writing = async {
+        let of_lane = |all: &Conditions| all.get(&lane).copied().unwrap_or_default();
+        while let Some((sent, chunk)) = queued.recv().await {
+            let passable = conditions.wait_for(|all| of_lane(all) != Condition::Silent);
+            let condition = of_lane(&*passable.await?);
+            ensure!(condition != Condition::Cut, "the link is cut");
+            if let Condition::Delayed(delay) = condition {
+                sleep_until(sent + delay).await;
+            }
+            to.write_all(&chunk).await?;
+        }
+        Ok(to.shutdown().await?)
+    };
+    tokio::try_join!(reading, writing).map(drop)
+}

@@ -1,0 +1,293 @@
+//! The clusters, syncers, proxies and clients of one schedule.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use super::Tally;
+use super::history::{History, revision};
+use super::host::Host;
+use super::monitor::{Monitor, checkpoint};
+use super::plan::{Schedule, Setup, Side};
+use super::proxy::{Proxies, Route};
+use crate::harness::{
+    Cluster, Counters, Fatal, STREAM, Syncer, Version, Workload, eventually, http_get,
+};
+
+/// For any recovery, on a busy machine.
+pub(super) const PATIENCE: Duration = Duration::from_secs(150);
+/// Each of two clients rests so long after a request.
+const CLIENT_PAUSE: Duration = Duration::from_millis(90);
+/// Entries that etcd 3.4 always keeps behind a snapshot.
+const KEPT_BY_3_4: usize = 5_000;
+
+pub(super) struct Stage {
+    clients: JoinSet<Result<Counters>>,
+    monitors: JoinSet<Result<()>>,
+    // Dropped in this order: processes before their disks.
+    pub(super) syncers: Vec<Syncer>,
+    pub(super) hosts: Vec<Host>,
+    pub(super) primary: Cluster,
+    pub(super) standby: Cluster,
+    pub(super) proxies: Proxies,
+    pub(super) version: Version,
+    pub(super) setup: Setup,
+    pub(super) learner: u64,
+    pub(super) primary_history: History,
+    standby_history: History,
+    /// The revision up to which the histories were compared.
+    compared: i64,
+    pub(super) equal_at: Arc<AtomicI64>,
+    pub(super) tally: Tally,
+}
+
+pub(super) fn workload(seed: u64) -> Workload {
+    Workload::new(seed)
+        .keys(40)
+        .value_bytes(16)
+        .lease_ttl(3_600)
+}
+
+impl Stage {
+    pub(super) async fn start(version: Version, schedule: &Schedule, tally: Tally) -> Result<Self> {
+        let setup = schedule.setup;
+        let [mut primary, standby] = [Side::Primary, Side::Standby].map(|side| {
+            let cluster = Cluster::builder(version).members(setup.members(side));
+            cluster
+                .no_fsync()
+                .extra_args(["--strict-reconfig-check=false"])
+        });
+        if setup.cuts_log {
+            primary = primary.snapshot_count(100);
+            if version != Version::V3_4 {
+                primary = primary.catch_up_entries(50);
+            }
+        }
+        let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
+        let mut stage = Self {
+            clients: JoinSet::new(),
+            monitors: JoinSet::new(),
+            syncers: Vec::new(),
+            hosts: Vec::new(),
+            primary,
+            standby,
+            proxies: Proxies::default(),
+            version,
+            setup,
+            learner: 0,
+            primary_history: History::default(),
+            standby_history: History::default(),
+            compared: 0,
+            equal_at: Arc::default(),
+            tally,
+        };
+        let load = workload(setup.seed).clients(2).operations(usize::MAX);
+        let load = load
+            .pause(CLIENT_PAUSE)
+            .run_on(stage.primary.client_endpoints());
+        stage.clients.spawn(load);
+        stage.seed_standby().await?;
+        if setup.cuts_log && version == Version::V3_4 && setup.primary_members == 1 {
+            // No round is long enough for a snapshot on 3.4, so the stream begins with one.
+            let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
+            backlog.run(&stage.primary).await?;
+        }
+        stage.start_syncers().await?;
+        Ok(stage)
+    }
+
+    async fn seed_standby(&mut self) -> Result<()> {
+        let folder = TempDir::new()?;
+        let file = folder.path().join("seed.db");
+        let endpoints = self.primary.client_endpoints().join(",");
+        let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        seed.args([
+            "seed",
+            "--stream",
+            STREAM,
+            "--primary-endpoints",
+            &endpoints,
+        ]);
+        let output = seed.arg(&file).kill_on_drop(true).output().await?;
+        ensure!(output.status.success(), "{output:?}");
+        self.standby.restore(&file).await
+    }
+
+    async fn start_syncers(&mut self) -> Result<()> {
+        let mut peer_urls = Vec::new();
+        for (member, url) in self.primary.peer_urls().iter().enumerate() {
+            peer_urls.push(self.advertise_proxy(member, url).await?);
+        }
+        let mut args = vec![if self.setup.is_aligned {
+            format!("--exact-replay-max={}", self.setup.exact_replay_max)
+        } else {
+            "--revisions=any".to_owned()
+        }];
+        if self.setup.has_proof {
+            let urls = self.primary.client_endpoints();
+            let urls = self
+                .proxies
+                .open_all(Route::ToPrimaryClients, &urls)
+                .await?;
+            args.push(format!("--primary-endpoints={}", urls.join(",")));
+        }
+        for number in 0..self.setup.syncers {
+            let host = Host::new()?;
+            let syncer = host.equip(Syncer::builder(&self.primary, &self.standby)?)?;
+            self.hosts.push(host);
+            let (own, standby) = (syncer.listen_url(), self.standby.client_endpoints());
+            let syncer = syncer
+                .advertise(self.proxies.open(Route::ToSyncer(number), &own).await?)
+                .standby_endpoints(
+                    self.proxies
+                        .open_all(Route::ToStandby(number), &standby)
+                        .await?,
+                )
+                .primary_peer_urls(peer_urls.clone())
+                .args(&args);
+            let monitor = Monitor {
+                status_address: syncer.status_address(),
+                primary: self.primary.client().await?,
+                standby: self.standby.client().await?,
+                has_proof: self.setup.has_proof,
+                equal_at: Arc::clone(&self.equal_at),
+                tally: self.tally.clone(),
+            };
+            self.monitors.spawn(monitor.run());
+            self.syncers.push(syncer.spawn()?);
+        }
+        self.add_learner().await
+    }
+
+    pub(super) async fn add_learner(&mut self) -> Result<()> {
+        let urls: Vec<_> = self.syncers.iter().map(Syncer::peer_url).collect();
+        self.learner = self.primary.add_learner(&urls.join(",")).await?;
+        Ok(())
+    }
+
+    /// Puts a proxy in front of a voter's peer URL. Syncers dial the URLs of the member list.
+    pub(super) async fn advertise_proxy(&mut self, member: usize, url: &str) -> Result<String> {
+        let proxy = self.proxies.open(Route::ToPrimaryPeers, url).await?;
+        let (id, mut client) = (
+            self.primary.member_id(member)?,
+            self.primary.client().await?,
+        );
+        eventually("the member has the proxy's URL", PATIENCE, async || {
+            let members = self.primary.member_list().await?;
+            if !members.iter().any(|one| one.peer_urls().contains(&proxy)) {
+                client.member_update(id, [proxy.clone()]).await?;
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(proxy)
+    }
+
+    pub(super) fn cluster(&mut self, side: Side) -> &mut Cluster {
+        match side {
+            Side::Primary => &mut self.primary,
+            Side::Standby => &mut self.standby,
+        }
+    }
+
+    pub(super) async fn wait_for_clusters(&mut self) -> Result<()> {
+        for cluster in [&mut self.primary, &mut self.standby] {
+            eventually("all members answer", PATIENCE, async || {
+                cluster.wait_ready().await
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the standby has the primary's revision of now, and a syncer says "in sync".
+    pub(super) async fn wait_in_sync(&mut self) -> Result<()> {
+        let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
+        let due = eventually("the primary answers", PATIENCE, async || {
+            revision(&primary).await
+        })
+        .await?;
+        eventually("the standby is in sync", PATIENCE, async || {
+            let mut answers = Vec::new();
+            for syncer in &mut self.syncers {
+                if let Some(status) = syncer.exit_status()? {
+                    return Err(Fatal::because(&anyhow!("a syncer ended with {status}")));
+                }
+                let answer = http_get(&syncer.status_address(), "/insync").await?;
+                if answer.body.contains("halted") {
+                    return Err(Fatal::because(&anyhow!(answer.body)));
+                }
+                answers.push(answer);
+            }
+            ensure!(answers.iter().any(|one| one.status == 200), "{answers:?}");
+            let reached = checkpoint(&standby).await?.0.revision.0;
+            ensure!(reached >= due, "at revision {reached} of {due}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Each new revision outside the checkpoint's merged range has the primary's events.
+    pub(super) async fn compare_histories(&mut self) -> Result<()> {
+        if !self.setup.is_aligned {
+            return self.primary_history.update(&self.primary).await;
+        }
+        let client = self.standby.client().await?;
+        let reading = eventually("the checkpoint is read", PATIENCE, async || {
+            checkpoint(&client).await
+        });
+        let (checkpoint, read_at) = reading.await?;
+        ensure!(checkpoint.aligned, "the standby is no longer aligned");
+        self.standby_history.update(&self.standby).await?;
+        self.primary_history.update(&self.primary).await?;
+        let (last, merged) = (checkpoint.revision.0.min(read_at), checkpoint.merged);
+        let exact = (self.compared + 1..=last).filter(|revision| {
+            merged.is_none_or(|merged| !(merged.first.0..=merged.last.0).contains(revision))
+        });
+        let count = self
+            .primary_history
+            .compare(&self.standby_history, exact, merged.is_some());
+        let count = count.with_context(|| format!("merged: {merged:?}"))?;
+        self.tally
+            .add("revisions with equal events, while following", count);
+        self.compared = last;
+        Ok(())
+    }
+
+    /// Fails if a monitor has found a violation, or the clients have failed.
+    pub(super) fn check_tasks(&mut self) -> Result<()> {
+        if let Some(ended) = self.clients.try_join_next() {
+            bail!("the clients have stopped: {:?}", ended??);
+        }
+        self.monitors.try_join_next().map_or(Ok(()), |ended| ended?)
+    }
+
+    pub(super) async fn stop_tasks(&mut self) -> Result<()> {
+        // A frozen primary has refused the clients.
+        self.clients.shutdown().await;
+        self.check_tasks()?;
+        self.monitors.shutdown().await;
+        Ok(())
+    }
+
+    /// Copies the logs of all processes to a folder that stays.
+    pub(super) fn save_logs(&self) -> Result<PathBuf> {
+        let prefix = format!("etcd-syncer-schedule-{}-", self.setup.seed);
+        let folder = TempDir::with_prefix(prefix)?.keep();
+        for (number, syncer) in self.syncers.iter().enumerate() {
+            std::fs::write(folder.join(format!("syncer{number}.log")), syncer.log()?)?;
+        }
+        for (name, cluster) in [("primary", &self.primary), ("standby", &self.standby)] {
+            for member in 0..cluster.size() {
+                let file = folder.join(format!("{name}{member}.log"));
+                std::fs::write(file, cluster.member_logs(member)?)?;
+            }
+        }
+        Ok(folder)
+    }
+}
