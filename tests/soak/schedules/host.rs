@@ -10,7 +10,10 @@ use tempfile::TempDir;
 
 use crate::harness::{Syncer, SyncerBuilder};
 
-const DISK_BYTES: u64 = 32 << 20;
+/// A syncer leaves 256 MiB free.
+const DISK_BYTES: u64 = 1 << 30;
+/// The disk shrinks to this before it is filled.
+const FULL_BYTES: u64 = 16 << 20;
 
 pub(super) struct Host(TempDir);
 
@@ -70,16 +73,25 @@ impl Host {
         Ok(fs::rename(self.path("clock.new"), self.path("clock"))?)
     }
 
+    fn resize_disk(&self, bytes: u64) -> Result<()> {
+        let options = format!("remount,size={bytes}");
+        run(Command::new("mount")
+            .args(["-o", &options])
+            .arg(self.path("disk")))
+    }
+
     pub(super) fn fill_disk(&self) -> Result<()> {
+        self.resize_disk(FULL_BYTES)?;
         let mut filler = File::create(self.path("disk/filler"))?;
-        match io::copy(&mut io::repeat(0).take(DISK_BYTES + 1), &mut filler) {
+        match io::copy(&mut io::repeat(0).take(FULL_BYTES + 1), &mut filler) {
             Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
             other => bail!("the disk is not full: {other:?}"),
         }
     }
 
     pub(super) fn free_disk(&self) -> Result<()> {
-        Ok(fs::remove_file(self.path("disk/filler"))?)
+        fs::remove_file(self.path("disk/filler"))?;
+        self.resize_disk(DISK_BYTES)
     }
 }
 
