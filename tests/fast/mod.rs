@@ -14,6 +14,7 @@ mod first_contact;
 pub(crate) mod peer;
 mod real_entries;
 pub(crate) mod requests;
+mod simulation;
 pub(crate) mod snapshot;
 pub(crate) mod tidy;
 mod writer_faults;

@@ -1,0 +1,190 @@
+//! Learner, pipeline and checkpoint between simulated voters and the fake standby, in virtual time.
+//!
+//! A seed draws requests, elections, partitions, lost and late messages, lost answers of the standby
+//! and crashes of the syncer. The voters never cut their logs: snapshots are in `crash/`.
+//! `ETCD_SYNCER_TEST_SCHEDULES` plays more seeds.
+
+mod verdict;
+mod voters;
+
+use std::time::Duration;
+
+use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer::learner::{Cut, Node, ReceiveBuffer};
+use etcd_syncer::ledger::Sizes;
+use etcd_syncer::pipeline::{CommittedEntry, Judge, reserved};
+use etcd_syncer::replica::{Input, Revisions};
+use fastrand::Rng;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::voters::{Voters, members};
+use super::crash::process::{MEMBER, Process, Setup, rules};
+use super::crash::way::{Counted, EVENTS, Way};
+use super::fake_standby::FakeStandby;
+use super::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
+
+const SCHEDULES: u64 = 100;
+const TICK: Duration = Duration::from_millis(100);
+const REQUESTS: usize = 40;
+/// After the last request the network is healed, and the standby has so long to catch up.
+const CALM_TICKS_MAX: u32 = 1_000;
+
+struct Simulation {
+    seed: u64,
+    rng: Rng,
+    voters: Voters,
+    requests: std::vec::IntoIter<CommittedEntry>,
+    calm_ticks: u32,
+    setup: Setup,
+    receive_bytes_max: usize,
+}
+
+fn request(rng: &mut Rng, number: usize) -> InternalRaftRequest {
+    let (key, value) = (rng.char('a'..='e').to_string(), number.to_string());
+    match rng.u8(..14) {
+        0 => grant(1),
+        1 => revoke(1),
+        2 => put(&key, &value, 1),
+        3 => delete(&key, ""),
+        4 => delete("b", "e"),
+        5 => put_all(["a", "c", "e"], &value, 0),
+        6 => add_role(&value),
+        7 => if_greater(&key, "2", ("a", &value), ("b", &value)),
+        8 => put(reserved::PREFIX, "out of scope", 0),
+        _ => put(&key, &value, 0),
+    }
+}
+
+impl Simulation {
+    fn draw(seed: u64) -> (Self, Way) {
+        // For the program's own draws, such as its pauses between attempts.
+        fastrand::seed(seed);
+        let mut rng = Rng::with_seed(seed);
+        let faults = (0..rng.u8(..6)).map(|_| (rng.usize(..30), rng.choice(EVENTS).unwrap()));
+        let mut way = Way::new(FakeStandby::new().remembering(), Counted::Writes, faults);
+        way.delay = Duration::from_millis([0, 30, 450][rng.usize(..3)]);
+        let simulation = Self {
+            seed,
+            voters: Voters::new(rng.fork()),
+            requests: log((0..REQUESTS).map(|number| request(&mut rng, number))).into_iter(),
+            calm_ticks: 0,
+            setup: Setup {
+                sizes: Sizes::default(),
+                at_a_time: usize::MAX,
+                revisions: if rng.u8(..4) == 0 {
+                    Revisions::Any
+                } else {
+                    Revisions::Same
+                },
+            },
+            receive_bytes_max: [3_000, 1 << 20][rng.usize(..2)],
+            rng,
+        };
+        (simulation, way)
+    }
+
+    fn drive_primary(&mut self) {
+        if self.requests.len() == 0 {
+            self.voters.heal();
+            self.calm_ticks += 1;
+            assert!(
+                self.calm_ticks < CALM_TICKS_MAX,
+                "seed {}: the stream is stuck",
+                self.seed
+            );
+            return;
+        }
+        self.voters.disturb();
+        for _ in 0..self.rng.u8(..4) {
+            self.voters.propose(&mut self.requests);
+        }
+    }
+
+    /// One syncer process, from the stored checkpoint until the standby has everything.
+    async fn run_process(&mut self, way: &Way) {
+        let mut process = Process::begin(way.clone(), self.setup).await;
+        let (seed, checkpoint) = (self.seed, process.checkpoint());
+        let cut = Cut {
+            index: checkpoint.index,
+            term: checkpoint.term,
+            fingerprint: checkpoint.fingerprint,
+            members: members(),
+        };
+        let node = Node::new(MEMBER, cut, []).unwrap();
+        let mut learner = ReceiveBuffer::new(node, self.receive_bytes_max);
+        let (deliveries, entries) = mpsc::unbounded_channel();
+        let (durable, written) = watch::channel(checkpoint.index);
+        let (_judge, judge) = watch::channel(Ok(Judge::Rules(rules())));
+        let input = Input {
+            entries,
+            durable,
+            primary: None,
+            judge,
+            hurry: None,
+        };
+        let learning = async {
+            while self.calm_ticks == 0 || !self.voters.is_settled() {
+                sleep(TICK).await;
+                self.drive_primary();
+                let now = Instant::now().into_std();
+                learner.handle_durable(now, *written.borrow())?;
+                for message in self.voters.tick() {
+                    learner.handle_message(now, message)?;
+                }
+                learner.handle_timeout(now)?;
+                while let Some(answer) = learner.node.poll_message() {
+                    verdict::check_answer(&answer, way)?;
+                    self.voters.answer(&answer);
+                }
+                while let Some(entry) = learner.node.poll_committed() {
+                    deliveries.send(vec![entry])?;
+                }
+            }
+            anyhow::Ok(())
+        };
+        let never = CancellationToken::new();
+        tokio::select! {
+            biased;
+            learned = learning => learned.unwrap_or_else(|error| panic!("seed {seed}: {error}")),
+            end = Box::pin(process.replica.follow(input, &never)) => panic!("seed {seed}: {end}"),
+        }
+    }
+
+    /// Returns the number of crashes.
+    async fn run(&mut self, standby: &Way) -> u64 {
+        let mut crashes = 0;
+        loop {
+            let way = standby.of_another();
+            let running = Box::pin(self.run_process(&way));
+            if way.dead().run_until_cancelled(running).await.is_some() {
+                return crashes;
+            }
+            crashes += 1;
+            for _ in 0..self.rng.u8(..8) {
+                self.drive_primary();
+                self.voters.tick();
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_standby_holds_only_committed_states_and_catches_up() {
+    let schedules = std::env::var("ETCD_SYNCER_TEST_SCHEDULES");
+    let schedules = schedules.map_or(SCHEDULES, |count| count.parse().unwrap());
+    let (mut crashes, mut terms, mut exact) = (0, 0, 0);
+    for seed in 0..schedules {
+        let (mut simulation, way) = Simulation::draw(seed);
+        crashes += simulation.run(&way).await;
+        let log = simulation.voters.committed;
+        terms += log.last().unwrap().entry.term.0;
+        let checked = Box::pin(verdict::check_standby(log, &way)).await;
+        exact += checked.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
+    assert!(
+        crashes > schedules / 2 && terms > 2 * schedules && exact > 2 * schedules,
+        "the schedules are too tame: {crashes} crashes, {terms} terms, {exact} exact revisions"
+    );
+}
