@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::values::{at_least, choice, scope, stream};
+use super::units::{at_least, period, size};
+use super::values::{choice, scope, stream};
 use super::{Client, Error};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
@@ -88,7 +89,7 @@ pub struct StreamArgs {
         env = "ETCD_SYNCER_BATCH_BYTES_MAX",
         help_heading = "Limits",
         default_value_t = 1 << 20,
-        value_parser = at_least(1_usize),
+        value_parser = size(1_usize),
         value_name = "BYTES"
     )]
     batch_bytes_max: usize,
@@ -120,7 +121,7 @@ pub struct StreamArgs {
         env = "ETCD_SYNCER_EXACT_REPLAY_MAX",
         help_heading = "Limits",
         default_value = humantime::format_duration(replica::EXACT_REPLAY_MAX).to_string(),
-        value_parser = humantime::parse_duration,
+        value_parser = period,
         value_name = "TIME"
     )]
     exact_replay_max: Duration,
