@@ -2,7 +2,7 @@
 //! and a `switch` or a `promote` at the end. Needs root, for a tmpfs, and libfaketime.
 //!
 //! Each release plays new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays one
-//! schedule: the same faults and requests, with the timing of the day.
+//! schedule: the same faults and requests, though not the same interleaving.
 
 mod ending;
 mod faults;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tokio::time::sleep;
 
-use self::plan::Schedule;
+use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
 use crate::harness::Version;
 
@@ -137,4 +137,31 @@ async fn on_3_6() -> Result<()> {
 #[tokio::test]
 async fn on_3_7() -> Result<()> {
     play_seeds(Version::V3_7).await
+}
+
+/// A voter that joins lists the learner as a voter until it has caught up. A syncer that believes
+/// it removes itself.
+#[tokio::test]
+async fn the_learner_stays_while_voters_join() -> Result<()> {
+    let round = |_| Round {
+        faults: vec![Fault::ExtraMember(Side::Primary)],
+        stagger: Duration::ZERO,
+        hold: Duration::from_secs(3),
+        rest: Some(Duration::ZERO),
+    };
+    let schedule = Schedule {
+        setup: Setup {
+            seed: 1,
+            primary_members: 1,
+            standby_members: 1,
+            syncers: 1,
+            cuts_log: true,
+            has_proof: true,
+            is_aligned: true,
+            exact_replay_max: "30s",
+        },
+        rounds: (0..4).map(round).collect(),
+        ending: Ending::Switch,
+    };
+    play(Version::V3_6, &schedule, &Tally::default()).await
 }
