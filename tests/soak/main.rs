@@ -36,6 +36,7 @@ mod registry;
 mod released;
 mod repairs;
 mod revision_costs;
+mod schedules;
 mod sizes;
 mod snapshots;
 mod switches;
