@@ -19,7 +19,7 @@
 //! | H11 | claim a release below the voters' | 3.5 lowers the cluster version | `poll` |
 //! | H12 | leave `/version` unanswered | the leader hangs, up to 3.5 | `routes` |
 //! | H13 | fail a snapshot, and answer heartbeats | ten snapshots a second | `pause` |
-//! | H14 | answer `/members` with an empty list | a new member does not start | `routes` |
+//! | H14 | answer `/members` with an empty or old list | a new member does not start | `routes` |
 //! | H15 | answer `/downgrade/enabled` | a new member does not start | `routes` |
 //! | H16 | acknowledge what it may lose | endless appends, from 3.6 on | learner, filter |
 //! | H17 | read conf changes by raft-rs's numbers | it miscounts the voters | learner |

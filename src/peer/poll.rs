@@ -1,9 +1,9 @@
 //! Follows who is in the primary and which releases its voters run, by asking them. IO.
 //!
-//! The list tells where to dial, and what to answer to `GET /members`. A member is new when any
-//! member lists it and gone when none does; lists differ for a moment, because each member answers
-//! from what it has applied. Up to 3.5 a member that was restarted goes through old lists again, so
-//! a list without us does not count; if there are no others for long, we are gone.
+//! The list tells where to dial. A member is new when any member lists it and gone when none does;
+//! lists differ for a moment, because each member answers from what it has applied. Up to 3.5 a
+//! member that was restarted goes through old lists again, so a list without us does not count; if
+//! there are no others for long, we are gone.
 //!
 //! Our own `/version` mirrors the smallest of the voters: anything lower would lower the cluster
 //! version of a 3.5 cluster, none at all would keep it from rising.
@@ -25,7 +25,7 @@ use super::handshake::Identity;
 use super::inbound::Inbound;
 use super::link::Link;
 use super::members::{Listing, fetch_members, fetch_version};
-use super::shared::{Roster, Shared};
+use super::shared::Shared;
 use super::version::Versions;
 use super::voter::is_voter;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -167,7 +167,7 @@ impl Poll {
         members.iter().any(|member| member.id == self.identity.us)
     }
 
-    fn publish(&self, roster: Roster) {
+    fn publish(&self, roster: Vec<Member>) {
         self.shared.set_roster(self.identity.us, roster);
     }
 
@@ -177,7 +177,6 @@ impl Poll {
             let roster = self.shared.roster.borrow();
             let is_voter = |id: &MemberId| {
                 roster
-                    .members
                     .iter()
                     .any(|m| m.id == *id && !m.is_learner && m.id != self.identity.us)
             };
@@ -216,18 +215,13 @@ async fn ask(shared: &Shared, link: &Arc<Link>) -> (MemberId, Option<Listing>, O
     (link.id, listing.ok(), versions.ok())
 }
 
-/// The members that any list has, as the first one has them; fresh if all lists agree.
-fn merge(listings: Vec<Vec<Member>>) -> Option<Roster> {
-    let first = listings.first()?;
-    let all_agree = listings.iter().all(|listing| listing == first);
+/// The members that any list has, as the first one has them.
+fn merge(listings: Vec<Vec<Member>>) -> Option<Vec<Member>> {
     let mut members: BTreeMap<MemberId, Member> = BTreeMap::new();
     for member in listings.into_iter().flatten() {
         members.entry(member.id).or_insert(member);
     }
-    Some(Roster {
-        members: members.into_values().collect(),
-        confirmed_at: all_agree.then(Instant::now),
-    })
+    (!members.is_empty()).then(|| members.into_values().collect())
 }
 
 #[cfg(test)]
@@ -275,11 +269,7 @@ mod tests {
         let (a, b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
         assert!(merge(Vec::new()).is_none());
         let lists = vec![vec![a.clone(), c.clone()], vec![a.clone(), b.clone()]];
-        let roster = merge(lists).unwrap();
-        assert_eq!(roster.members, [a.clone(), b.clone(), c]);
-        assert_eq!(roster.confirmed_at, None);
-        let roster = merge(vec![vec![a.clone(), b.clone()]; 2]).unwrap();
-        assert_eq!(roster.members, [a, b]);
-        assert!(roster.confirmed_at.is_some());
+        assert_eq!(merge(lists).unwrap(), [a.clone(), b.clone(), c]);
+        assert_eq!(merge(vec![vec![a.clone(), b.clone()]; 2]).unwrap(), [a, b]);
     }
 }

@@ -24,15 +24,6 @@ use crate::etcd::ids::{MemberId, Term};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
-/// The members of the primary, and how fresh that knowledge is.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Roster {
-    /// Ascending by id, we among them.
-    pub(super) members: Vec<Member>,
-    /// When all members last agreed on it.
-    pub(super) confirmed_at: Option<Instant>,
-}
-
 /// A cluster has a handful of members, and anybody can name another one.
 const VISITORS_MAX: usize = 256;
 
@@ -46,7 +37,8 @@ pub(super) struct Shared {
     /// Snapshots that come in.
     pub(super) transfers: Arc<Transfers>,
     pub(super) identity: watch::Sender<Option<Identity>>,
-    pub(super) roster: watch::Sender<Roster>,
+    /// The members of the primary, ascending by id, we among them.
+    pub(super) roster: watch::Sender<Vec<Member>>,
     pub(super) versions: watch::Sender<Option<Versions>>,
     /// Every release that a voter runs.
     pub(super) releases: watch::Sender<BTreeSet<Version>>,
@@ -132,9 +124,9 @@ impl Shared {
     }
 
     /// Takes the members as they are now, and among them what we are.
-    pub(super) fn set_roster(&self, us: MemberId, roster: Roster) {
-        self.reconcile(us, &roster.members);
-        if voter::is_voter(us, &roster.members) {
+    pub(super) fn set_roster(&self, us: MemberId, roster: Vec<Member>) {
+        self.reconcile(us, &roster);
+        if voter::is_voter(us, &roster) {
             self.set_voter();
         }
         self.roster.send_replace(roster);

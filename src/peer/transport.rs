@@ -15,7 +15,7 @@ use super::handshake::Identity;
 use super::inbound::Inbound;
 use super::link::{Link, StreamKind};
 use super::members::fetch_version;
-use super::shared::{Roster, Shared};
+use super::shared::Shared;
 use super::snapshot::{Progress, spool};
 use super::stats::Stats;
 use super::version::{Version, Versions};
@@ -197,13 +197,7 @@ impl Transport {
             return;
         };
         members.sort_by_key(|member| member.id);
-        self.shared.set_roster(
-            identity.us,
-            Roster {
-                members,
-                confirmed_at: Some(Instant::now()),
-            },
-        );
+        self.shared.set_roster(identity.us, members);
     }
 
     /// Polls the members now: the log has a conf change.
@@ -214,7 +208,7 @@ impl Transport {
     /// The primary's members, ascending by ID and we among them; empty before we joined.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        self.shared.roster.borrow().members.clone()
+        self.shared.roster.borrow().clone()
     }
 
     /// What we claim to be: the lowest release of a voter. None before any member named its own.

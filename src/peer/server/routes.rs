@@ -7,7 +7,7 @@
 //! | `POST /raft/snapshot` | 204 once it is installed, else cut ([`super::snapshot`]) |
 //! | `GET /raft/probing` | `{"OK":true,"Now":..}` |
 //! | `GET /version` | the smallest version of the voters, from memory |
-//! | `GET /members` | the member list while it is fresh, else an error that is no JSON |
+//! | `GET /members` | an error that is no JSON |
 //! | all else | 404 |
 //!
 //! `/members/hashkv` and `/downgrade/enabled` are 404 on purpose: a wrong guess there ends a
@@ -18,7 +18,7 @@
 //! `server/etcdserver/api/rafthttp/transport.go` Handler and `http.go`.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use hyper::body::Incoming;
 use hyper::header::HeaderMap;
@@ -37,10 +37,6 @@ use crate::peer::link::StreamKind;
 use crate::peer::shared::Shared;
 use crate::peer::stats::Channel;
 use crate::peer::version::Version;
-
-/// How old the member list may be to be answered with. A member that bootstraps believes the
-/// first list it gets, and ends itself if it is not in it.
-const MEMBERS_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Answers one request.
 ///
@@ -231,18 +227,11 @@ fn version(shared: &Shared) -> Answer {
     Answer::json(&json)
 }
 
+/// A new member believes the first list that it gets, and exits if it is not in it. Ours is always
+/// a moment old; after an error it asks the next member.
 fn members(shared: &Shared) -> Answer {
-    let roster = shared.roster.borrow();
-    let is_fresh = roster
-        .confirmed_at
-        .is_some_and(|at| at.elapsed() <= MEMBERS_AGE_MAX);
-    match joined(shared) {
-        Some((identity, version)) if is_fresh && !roster.members.is_empty() => {
-            let headers = handshake::response_headers(identity, version);
-            Answer::json(&serde_json::json!(roster.members)).with(headers)
-        }
-        Some(_) | None => Answer::text(Status::Unavailable, MEMBERS_UNKNOWN),
-    }
+    let text = joined(shared).map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
+    Answer::text(Status::Unavailable, text)
 }
 
 fn get_only(request: &Request<Incoming>) -> Option<Answer> {

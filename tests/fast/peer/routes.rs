@@ -247,7 +247,7 @@ async fn probing_tells_the_time() {
 }
 
 #[tokio::test]
-async fn version_and_members_are_as_members_give_them() {
+async fn version_is_as_members_give_it() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let version = get(learner.address, "/version", &[]).await;
@@ -255,18 +255,6 @@ async fn version_and_members_are_as_members_give_them() {
         version.body,
         "{\"etcdcluster\":\"3.5.0\",\"etcdserver\":\"3.5.1\"}\n"
     );
-    let members = get(learner.address, "/members", &[]).await;
-    assert_eq!(members.status, 200);
-    let cluster = CLUSTER.to_string();
-    assert_eq!(members.header("x-etcd-cluster-id"), Some(cluster.as_str()));
-    let wanted = format!(
-        "[{{\"clientURLs\":[\"http://127.0.0.1:1\"],\"id\":7,\"name\":\"m7\",\
-         \"peerURLs\":[\"{}\"]}},{{\"id\":{},\"isLearner\":true,\"peerURLs\":[\"{}\"]}}]\n",
-        member.url(),
-        US.0,
-        learner.url()
-    );
-    assert_eq!(members.body, wanted);
     for path in ["/version", "/members"] {
         let answer = call(learner.address, "POST", path, &[], b"").await.unwrap();
         assert_eq!((answer.status, answer.header("allow")), (405, Some("GET")));
@@ -365,7 +353,7 @@ async fn only_what_concerns_the_learner_reaches_it() {
 }
 
 #[tokio::test]
-async fn our_members_answer_follows_theirs() {
+async fn our_member_list_follows_theirs() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::joined(&[&a]).await;
     a.list(&[&a, &b], &learner.url());
