@@ -14,6 +14,8 @@ use crate::etcd::ids::LeaseId;
 
 /// Grants before those that are due are renewed again: some 0.4 s.
 const GRANTS_AT_ONCE: usize = 4_096;
+/// Attempts at leases that another process grants at the same time.
+const PASSES_MAX: usize = 5;
 /// Between two looks at which leases are due.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -100,6 +102,24 @@ impl Kept {
         standby: &mut S,
         wanted: &BTreeMap<LeaseId, i64>,
     ) -> Result<BTreeSet<LeaseId>, Failure> {
+        // A running process of release 61993ad grants a revoked lease again, with its own TTL,
+        // before it notices the fence. The next pass replaces that lease.
+        for _ in 0..PASSES_MAX {
+            if let Some(others) = self.grant_missing(standby, wanted).await? {
+                return Ok(others);
+            }
+        }
+        let why = "another process grants the same leases; stop older syncers of this stream";
+        Err(Failure::NotApplied(why.to_owned()))
+    }
+
+    /// One pass of [`Self::grant`]; None if another process granted one of the leases first.
+    async fn grant_missing<S: Leases>(
+        &self,
+        standby: &mut S,
+        wanted: &BTreeMap<LeaseId, i64>,
+    ) -> Result<Option<BTreeSet<LeaseId>>, Failure> {
+        let mut is_complete = true;
         let mut there: BTreeSet<LeaseId> = standby.granted().await?.into_iter().collect();
         let strange: Vec<LeaseId> = {
             let mut book = self.book();
@@ -126,7 +146,7 @@ impl Kept {
             for ((lease, ttl), answer) in part.iter().zip(answers) {
                 match answer {
                     Ok(()) => self.book().note(*lease, *ttl, Some(at)),
-                    Err(Failure::Already(_)) => self.book().note(*lease, *ttl, None),
+                    Err(Failure::Already(_)) => is_complete = false,
                     Err(failure) => failed = failed.or(Some(failure)),
                 }
             }
@@ -136,7 +156,7 @@ impl Kept {
             self.renew(standby).await?;
         }
         there.retain(|lease| !wanted.contains_key(lease));
-        Ok(there)
+        Ok(is_complete.then_some(there))
     }
 
     /// Looks at leases that somebody else granted under the ids of the primary's. One without keys
