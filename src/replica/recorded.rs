@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+
 use super::claim::{Wanted, ledger_of};
 use super::standby::Standby;
 use crate::exit::{Exit, Fatal};
@@ -13,6 +15,8 @@ use crate::pipeline::resolve::PrimaryState;
 #[derive(Debug)]
 pub struct Known {
     pub checkpoint: Checkpoint,
+    /// As it is stored, which may be in an older format.
+    pub record: Bytes,
     /// The standby's revision that wrote it: there the standby's keys are those of the state.
     pub written_at: i64,
     pub state: PrimaryState,
@@ -63,6 +67,7 @@ pub async fn known<S: Standby>(
             Ok(loaded) => {
                 return Ok(Known {
                     checkpoint,
+                    record: stored.value,
                     written_at: stored.mod_revision,
                     state: loaded.state,
                     not_carried: loaded.ledger.not_carried().clone(),

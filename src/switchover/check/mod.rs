@@ -242,7 +242,7 @@ impl<'a> Both<'a> {
             }
         };
         check_whole(&known.checkpoint)?;
-        self.latest = Some(known.checkpoint.encode().into());
+        self.latest = Some(known.record.clone());
         self.known = Some(known);
         Ok(())
     }
