@@ -65,6 +65,8 @@ soak: setup
 	ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=20000 \
 	  $(CARGO) test --release --test main -- --test-threads=1 --nocapture \
 	  random_work a_backlog_of a_cut_log_is
+	ETCD_SYNCER_TEST_LEASES=50000 \
+	  $(CARGO) test --release --test main leases_of_living -- --nocapture
 	ETCD_SYNCER_TEST_LOSSES=20 \
 	  $(CARGO) test --release --test main replay::lost -- --test-threads=1 --nocapture
 	ETCD_SYNCER_TEST_MINUTES=$(MINUTES) ETCD_SYNCER_TEST_RELEASES=all \

@@ -8,7 +8,7 @@
 //! Keys go first and padding after them: until it is made, the standby owes revisions, and goes on
 //! merging. The checkpoint names the merged revisions, and a promotion compacts them away.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::commit::Part;
 use super::standby::{KeyValue, Standby};
@@ -26,8 +26,10 @@ pub enum Revisions {
     Any,
 }
 
-/// Revisions made at a time once the backlog is written. New entries wait for them, some 100 ms.
-const PADDED_MAX: i64 = 1_000;
+/// Once the backlog is written, revisions are made so many at a time, for so long. New entries
+/// wait for them.
+const PADDED_AT_ONCE: i64 = 256;
+const PADDED_FOR: Duration = Duration::from_millis(200);
 
 /// Revisions made before a key with a lease is created, at its right revision: half a second. If
 /// more are owed, the stream goes on without, and a lock that goes by this key would be lost in a
@@ -125,8 +127,12 @@ impl<S: Standby> Replica<S> {
 
     /// Makes some of the revisions that are owed.
     pub(super) async fn pay(&mut self) -> Result<(), WriteError> {
-        let most = self.at + PADDED_MAX;
-        self.pad(self.checkpoint.revision.0.min(most)).await
+        let began = Instant::now();
+        while self.is_owing() && began.elapsed() < PADDED_FOR {
+            let most = self.at + PADDED_AT_ONCE;
+            self.pad(self.checkpoint.revision.0.min(most)).await?;
+        }
+        Ok(())
     }
 
     async fn pad(&mut self, to: i64) -> Result<(), WriteError> {

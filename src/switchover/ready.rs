@@ -25,6 +25,14 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Revisions that are made while the primary is frozen: in a second or two.
 const OWED_MAX: i64 = 5_000;
+/// The limits for a standby that comes no closer: clients then wait for some ten seconds.
+const BEHIND_LIMIT: Duration = Duration::from_secs(5);
+const OWED_LIMIT: i64 = 50_000;
+/// An aligned standby merges if it lacks more revisions than this, and no fewer than at the
+/// comparison before, or still does after that time.
+const GAP_MIN: i64 = 500;
+const COMPARE_EVERY: Duration = Duration::from_secs(3);
+const EXACT_WITHIN: Duration = Duration::from_secs(45);
 /// What the primary's clients may write between the preparation and the freeze.
 const MARGIN: i64 = 20_000;
 /// When half of that may be written, it is prepared again. A primary can be too fast for that.
@@ -69,11 +77,48 @@ impl Options {
     /// `course` allows them.
     async fn wait_for_standby(&self, primary: &Cluster, course: Course) -> Result<Course, Fatal> {
         let (mut standby, _) = self.standby().await?;
-        let (began, mut before) = (Instant::now(), Duration::MAX);
-        loop {
-            if course == Course::Merging {
-                still::hurry(&mut standby, &self.stream).await;
+        let is_aligned = self.checkpoint(&mut standby).await?.0.aligned;
+        let steering = async {
+            match course {
+                Course::Exact if is_aligned => self.falls_behind(primary, &mut standby).await,
+                Course::Exact => std::future::pending().await,
+                Course::Merging => loop {
+                    still::hurry(&mut standby, &self.stream).await;
+                    tokio::time::sleep(ASK_EVERY).await;
+                },
             }
+        };
+        tokio::select! {
+            close = Box::pin(self.until_close(primary)) => close.map(|()| course),
+            behind = Box::pin(steering) => behind.map(|()| Course::Merging),
+        }
+    }
+
+    /// Returns once the standby is written, and will not catch up in time at that pace.
+    async fn falls_behind(&self, primary: &Cluster, standby: &mut Etcd) -> Result<(), Fatal> {
+        let (began, mut before) = (Instant::now(), None);
+        loop {
+            let held = self.checkpoint(standby).await?.0.revision.0;
+            let about = primary.about().await;
+            let gap = about
+                .map_err(|failure| primary.fatal("ask", &failure))?
+                .revision
+                - held;
+            let is_late = began.elapsed() > EXACT_WITHIN;
+            if before
+                .is_some_and(|(then, was)| held > then && gap > GAP_MIN && (gap >= was || is_late))
+            {
+                return Ok(());
+            }
+            before = Some((held, gap));
+            tokio::time::sleep(COMPARE_EVERY).await;
+        }
+    }
+
+    async fn until_close(&self, primary: &Cluster) -> Result<(), Fatal> {
+        let (mut standby, _) = self.standby().await?;
+        let (began, mut owed_before) = (Instant::now(), i64::MAX);
+        loop {
             let asked = Instant::now();
             // The question is an entry of the log, and so it is what the standby must get.
             let question = question::member(fastrand::u32(..));
@@ -85,14 +130,15 @@ impl Options {
             }
             let behind = asked.elapsed();
             let owed = self.owed(&mut standby).await?;
-            let is_aligned = owed.is_some();
-            let owed = owed.unwrap_or_default();
-            if behind <= CLOSE && owed <= OWED_MAX {
-                return Ok(course);
-            }
             let is_late = began.elapsed() > CLOSE_WITHIN;
-            if is_aligned && course == Course::Exact && (is_late || behind >= before) {
-                return Ok(Course::Merging);
+            // Waiting helps no more. A frozen primary lets the standby catch up.
+            let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
+            let (behind_max, owed_max) = match is_closest {
+                true => (BEHIND_LIMIT, OWED_LIMIT),
+                false => (CLOSE, OWED_MAX),
+            };
+            if behind <= behind_max && owed <= owed_max {
+                return Ok(());
             }
             if is_late {
                 let message = format!(
@@ -102,7 +148,7 @@ impl Options {
                 );
                 return Err(Fatal::new(Exit::Failed, message));
             }
-            before = behind;
+            owed_before = owed;
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
@@ -119,10 +165,13 @@ impl Options {
     }
 
     /// Revisions that an aligned standby lacks: clients would wait until they are made.
-    async fn owed(&self, standby: &mut Etcd) -> Result<Option<i64>, Fatal> {
+    async fn owed(&self, standby: &mut Etcd) -> Result<i64, Fatal> {
         let (checkpoint, _) = self.checkpoint(standby).await?;
         let now = standby.about().await?.revision;
-        Ok(checkpoint.aligned.then_some(checkpoint.revision.0 - now))
+        Ok(match checkpoint.aligned {
+            true => checkpoint.revision.0 - now,
+            false => 0,
+        })
     }
 
     /// What a switch-over would mean for clients now, and which users could not log in.

@@ -2,8 +2,8 @@
 //! does not depend on their number, and no key of a living client is lost.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -17,8 +17,10 @@ use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, stand
 
 /// Leases, unless the environment says otherwise; `make soak` has 50,000.
 const LEASES: i64 = 2_000;
-/// Every tenth is as short; the others last up to an hour.
-const SHORTEST: i64 = 5;
+/// Every tenth is as short; the others last up to an hour. Beside other tests 5 s can pass without
+/// a renewal.
+static SHORTEST: LazyLock<i64> =
+    LazyLock::new(|| if count().ok() == Some(LEASES) { 10 } else { 5 });
 const LONGEST: i64 = 3_600;
 const WRITERS: usize = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -34,8 +36,8 @@ fn count() -> Result<i64> {
 
 fn ttl(id: i64) -> i64 {
     match id % 10 {
-        0 => SHORTEST,
-        other => SHORTEST + (id * 7_919 + other) % (LONGEST - SHORTEST),
+        0 => *SHORTEST,
+        other => *SHORTEST + (id * 7_919 + other) % (LONGEST - *SHORTEST),
     }
 }
 
@@ -128,7 +130,8 @@ async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
     let count = count()?;
     let cluster = |version| Cluster::builder(version).no_fsync().start();
     let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    let mut syncer = attach(&primary, &other, &[]).await?;
+    // The revisions that an aligned standby lacks under full load have their own price at a switch.
+    let mut syncer = attach(&primary, &other, &["--revisions=any"]).await?;
     begin(&primary, count).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let (place, told) = watch::channel(primary.client_endpoints());
