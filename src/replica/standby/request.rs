@@ -19,6 +19,34 @@ use crate::pipeline::resolve::{Put, Value};
 /// For the header with the user, and numbers that grow.
 const MARGIN_BYTES: usize = 1 << 10;
 
+/// A `TxnRequest` whose parts are encoded already, as it is sent several times.
+#[derive(Clone, prost::Message)]
+#[prost(skip_debug)]
+pub(super) struct Encoded {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    compare: Vec<Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    success: Vec<Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    failure: Vec<Bytes>,
+}
+
+impl From<TxnRequest> for Encoded {
+    fn from(txn: TxnRequest) -> Self {
+        fn each(parts: &[impl prost::Message]) -> Vec<Bytes> {
+            parts
+                .iter()
+                .map(|part| part.encode_to_vec().into())
+                .collect()
+        }
+        Self {
+            compare: each(&txn.compare),
+            success: each(&txn.success),
+            failure: each(&txn.failure),
+        }
+    }
+}
+
 /// The request. Each link of a chain is the `else` of the one before it. `scope`: the ranges that
 /// [`Guard::NothingThere`] wants empty.
 pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {

@@ -105,7 +105,8 @@ fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
 
 impl Standby for Etcd {
     async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
-        let request = &request::txn(transaction, self.scope.standby_ranges());
+        let request = request::txn(transaction, self.scope.standby_ranges());
+        let request = &request::Encoded::from(request);
         let links = transaction.links.len();
         // One copy for each revision: in whatever order they arrive, each does the next one.
         let asked = self.cluster.call(|to| async move {
