@@ -211,14 +211,16 @@ impl Config {
     #[must_use]
     pub fn commands(&self) -> Commands {
         let primary = self.primary.as_ref().map(|primary| &primary.reached);
-        self.commands_for(primary.unwrap_or(&Reached::default()))
+        self.commands_for(
+            primary.unwrap_or(&Reached::default()),
+            &self.peers.advertise,
+        )
     }
 
-    /// The same with this way to the primary.
+    /// The same with this way to the primary, and these URLs of the learner.
     #[must_use]
-    pub fn commands_for(&self, primary: &Reached) -> Commands {
-        let (standby, url) = (&self.standby.reached, &self.peers.advertise);
-        Commands::new(standby, primary, &self.replica.stream, url)
+    pub fn commands_for(&self, primary: &Reached, urls: &str) -> Commands {
+        Commands::new(&self.standby.reached, primary, &self.replica.stream, urls)
     }
 
     /// By which options other subcommands reach the primary.

@@ -10,12 +10,13 @@ use super::advice::NotListed;
 use crate::client::Members;
 use crate::config::Config;
 use crate::etcd::backoff::Backoff;
-use crate::etcd::commands::Reached;
+use crate::etcd::commands::{Commands, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::session::Session;
 use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
+use crate::learner::End;
 use crate::peer::join::{self, Found, Lookup};
 use crate::peer::{Transport, members};
 use crate::replica::ContactError;
@@ -46,6 +47,24 @@ pub(super) async fn introduce(config: &Config, transport: &Transport) -> Infalli
     }
 }
 
+/// The commands that messages name. A learner that is added again keeps the URLs of all replicas.
+pub(super) async fn commands(config: &Config, transport: &Transport) -> Commands {
+    let members = transport.members();
+    let us = transport.identity().map(|identity| identity.us);
+    let us = members.iter().find(|member| Some(member.id) == us);
+    let urls = us.map_or(config.peers.advertise.clone(), |us| us.peer_urls.join(","));
+    config.commands_for(&reached(config, &members).await, &urls)
+}
+
+/// The end of a process whose member was removed.
+pub(super) async fn removed(config: &Config, transport: &Transport, why: String) -> Fatal {
+    let commands = Box::pin(commands(config, transport)).await;
+    Fatal::new(
+        Exit::Removed,
+        commands.complete(&End::Removed(why).to_string()),
+    )
+}
+
 impl App {
     /// Waits until the primary lists us, as a learner or as a voter; none if told to stop.
     pub(super) async fn join(&self) -> Result<Option<Found>, Fatal> {
@@ -64,6 +83,12 @@ impl App {
                 Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(Some(found)),
                 Ok(Lookup::Found(_)) => {
                     "no member of the primary says which release of etcd it runs".to_owned()
+                }
+                // The replica that wrote has had the voter removed, which this one saw while it
+                // waited.
+                Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
+                    let why = "it had been made a voter".to_owned();
+                    return Err(removed(&self.config, &self.transport, why).await);
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {

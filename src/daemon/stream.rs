@@ -257,8 +257,7 @@ impl App {
             return halt.exit;
         }
         let commands = if halt.exit == Exit::Removed {
-            let reached = meet::reached(&self.config, &self.transport.members()).await;
-            self.config.commands_for(&reached)
+            meet::commands(&self.config, &self.transport).await
         } else {
             self.config.commands()
         };

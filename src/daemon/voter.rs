@@ -16,7 +16,6 @@ use crate::client::Role;
 use crate::config::Config;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
-use crate::learner::End;
 use crate::peer::Transport;
 use crate::peer::join::{self, Found};
 use crate::status::{Board, Joined, Phase};
@@ -38,8 +37,7 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
         let Some(us) = transport.identity().map(|identity| identity.us) else {
             continue;
         };
-        let reached = meet::reached(config, &transport.members()).await;
-        let commands = config.commands_for(&reached);
+        let commands = meet::commands(config, transport).await;
         let by_hand = commands.complete(&format!(
             "`etcdctl member remove {us}`, then `etcdctl member add --learner`"
         ));
@@ -56,7 +54,9 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
                     member = %us,
                     reason = why,
                     "cannot have this voter removed, going on trying. Do it by hand, before a member \
-                     of the primary is restarted: {by_hand}"
+                     of the primary is restarted: {by_hand}. If that times out, too, the primary has \
+                     no leader and takes no writes: start its members that are down, or its only \
+                     member once with --force-new-cluster (runbook promoted-to-voter)"
                 );
                 said = why;
             }
@@ -141,10 +141,7 @@ pub(super) async fn stay(
     let mut removed_by = transport.removed_by();
     let removed = stop.run_until_cancelled(removed_by.wait_for(Option::is_some));
     match removed.await.and_then(|by| by.ok().and_then(|by| *by)) {
-        Some(by) => {
-            let removed = End::Removed(format!("member {by} says so"));
-            Err(Fatal::new(Exit::Removed, removed))
-        }
+        Some(by) => Err(meet::removed(config, transport, format!("member {by} says so")).await),
         None => Ok(Exit::NotALearner),
     }
 }

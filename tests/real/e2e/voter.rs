@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, attach, command, eventually, wait_phase, wait_same_keys_and_values,
+    Cluster, Syncer, Version, attach, attach_pair, command, eventually, wait_phase,
+    wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(40);
@@ -84,6 +85,29 @@ async fn it_has_itself_removed_before_the_primary_is_lost() -> Result<()> {
     primary.restart(0).await?;
     goes_on(&primary, &standby, &mut syncer).await?;
     ensure!(syncer.installations()?.is_empty(), "{}", syncer.log()?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_replica_ends_with_the_voter_and_both_keep_their_urls() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let mut both = attach_pair(&primary, &standby, &[]).await?;
+    let id = promote(&primary, &both[0]).await?;
+    for syncer in &mut both {
+        syncer
+            .wait_status("it is a voter", SOON, |status| status["is_voter"] == true)
+            .await?;
+    }
+    primary.remove_member(id).await?;
+    let urls = both.each_ref().map(Syncer::peer_url);
+    for syncer in &mut both {
+        ends_as_removed(syncer).await?;
+        let log = syncer.log()?;
+        let remedy = log.lines().rfind(|line| line.contains("member add"));
+        let names_both = |line: &str| urls.iter().all(|url| line.contains(url));
+        ensure!(remedy.is_some_and(names_both), "{log}");
+    }
     Ok(())
 }
 
