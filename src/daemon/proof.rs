@@ -12,6 +12,8 @@ use crate::replica::Proof;
 use crate::status::Board;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// A round takes longer only if this process was suspended, and then its readings are old.
+const ROUND_MAX: Duration = Duration::from_secs(4);
 
 /// Until dropped.
 pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board>) {
@@ -23,6 +25,7 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
     loop {
         ticks.tick().await;
         let held = history.borrow().last();
+        let asked = Instant::now();
         let readings = members.read(primary).await;
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
@@ -35,7 +38,7 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
             // What was proven of one state says nothing of the one that a snapshot made.
             proof = Proof::default();
         }
-        {
+        if asked.elapsed() <= ROUND_MAX {
             let followed = board.replica.history.borrow();
             proof.note(Instant::now(), (&*followed, held), &readings);
         }
