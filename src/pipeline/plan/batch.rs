@@ -38,11 +38,11 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// True if the entry changed nothing that the standby is to know, but for its index.
+    /// True if the entry changed nothing that a promoted standby would lack.
     #[must_use]
     pub fn is_void(&self) -> bool {
         let changes_nothing = self.changes.is_empty() && self.auth.is_empty();
-        changes_nothing && self.delta.is_empty() && self.members.is_none()
+        changes_nothing && self.delta.is_empty()
     }
 }
 

@@ -63,7 +63,12 @@ async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syn
     let (primary, mut standby) = tokio::try_join!(primary.start(), standby)?;
     primary.client().await?.put("k/first", "", None).await?;
     let mut syncer = attach_seeded(&primary, &mut standby).await?;
-    syncer.kill()?;
+    // The entry that added the learner waits for a revision, and a stop must not give it one.
+    let index = primary.status(0).await?.raft_index();
+    let has_it = |status: &Value| status["raft"]["applied"].as_u64() >= Some(index);
+    syncer.wait_status("its own addition", SOON, has_it).await?;
+    syncer.terminate()?;
+    syncer.wait_exit(SOON).await?;
     Ok((primary, standby, syncer))
 }
 
