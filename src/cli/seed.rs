@@ -135,13 +135,18 @@ impl<'a> Next<'a> {
                 &option("data-dir", &format!("{name}.etcd")),
             ])
         });
+        let is_tls = report
+            .primary_peer_urls
+            .iter()
+            .any(|url| url.starts_with("https:"));
+        let scheme = if is_tls { "https" } else { "http" };
         let run = command(&[
             "etcd-syncer run",
             &option("stream", &report.stream),
             &option("primary-peer-urls", &report.primary_peer_urls.join(",")),
             &option("primary-endpoints", &report.primary_endpoints.join(",")),
-            "--listen-peer-url=http://0.0.0.0:2390",
-            "--advertise-peer-url=http://THIS_HOST:2390",
+            &format!("--listen-peer-url={scheme}://0.0.0.0:2390"),
+            &format!("--advertise-peer-url={scheme}://THIS_HOST:2390"),
             "--standby-endpoints=http://HOST1:2379",
         ]);
         Self {

@@ -29,9 +29,10 @@ const WITH_PASSWORD: &str =
 
 const MERGED: &str = "some revisions were merged, and this cluster is compacted past them: a watch or \
                       a read from before that ends with \"required revision has been compacted\", and \
-                      the application reads again; later watches go on";
+                      the application reads again; later watches go on, unless more than 1,000 keys \
+                      were merged: then all end so";
 const REWRITTEN: &str = "keys that were last written in a merged revision have a new mod revision: a \
-                         compare with the old one fails once";
+                         compare with the old one fails once. Create revision and version may differ, too";
 const LEASED: &str =
     "keys with a lease have a new mod revision and version: a compare with the old ones fails once";
 const SOME_LOCKS: &str =

@@ -30,7 +30,11 @@ pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), F
         .map_err(|_| failed(format!("nothing within {PATIENCE:?}")))?
         .map_err(|error| failed(format!("{error:#}")))?;
     let page = serde_json::from_slice(&body);
-    let page = page.map_err(|error| failed(format!("read it: {error}")))?;
+    let page = page.map_err(|error| {
+        failed(format!(
+            "another program or an older release answers ({error})"
+        ))
+    })?;
     Ok((body, page))
 }
 

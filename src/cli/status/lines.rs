@@ -173,13 +173,16 @@ fn revisions(page: &Page) -> String {
     match revision.merged {
         Some([first, last]) if last >= revision.primary_compact => {
             text += &format!(
-                ", merged between {first} and {last}: after a move, watches and reads up to there are \
+                ", merged between {first} and {last}: after a move, watches and reads at least up to there are \
                  told \"compacted\""
             );
         }
         Some(_) => text += ": watches go on after a move; keys of merged revisions get a new one",
         // Clients would find nothing there.
         None if owed > 0 || page.scope_keys.is_of_nothing() => {}
+        None if owed < 0 && !page.is_frozen => {
+            text += &format!(", and {} ahead: the next ones will be merged", -owed)
+        }
         None => text += ": clients can be moved without noticing",
     }
     if revision.strayed_keys > 0 {
@@ -187,6 +190,8 @@ fn revisions(page: &Page) -> String {
             "; locks or elections that would be lost: up to {}",
             revision.strayed_keys
         );
+    } else if revision.merged.is_some() && page.check.is_none() {
+        text += "; locks are not checked yet";
     }
     text
 }
@@ -197,6 +202,11 @@ fn standby(page: &Page) -> String {
         return "not asked yet".to_owned();
     };
     let revisions = revisions(page);
+    let counts = page.scope_keys.primary.zip(page.scope_keys.standby);
+    let age = match counts.is_some_and(|(primary, standby)| primary != standby) {
+        true => " (counted once a minute)",
+        false => "",
+    };
     let keys = match page.scope_keys {
         KeysPage {
             primary: Some(primary),
@@ -215,7 +225,7 @@ fn standby(page: &Page) -> String {
         }
     };
     format!(
-        "{cluster}: {keys}, {}, {revisions}",
+        "{cluster}: {keys}{age}, {}, {revisions}",
         counted(count(state.leases), "lease")
     )
 }

@@ -69,7 +69,7 @@ pub enum ContactError {
     /// While a replica waited for the lock.
     #[error(
         "a replay, a resync or a promotion has taken stream {0:?} from the replica that wrote it: \
-         this one ends, too; start it again when that is done"
+         this one ends, too; start it again after a replay or a resync"
     )]
     TakenAway(String),
     /// The checkpoint was made from another cluster.
