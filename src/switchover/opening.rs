@@ -60,7 +60,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     if promoting.record().step != Step::Open {
         // First what takes long: leases run out meanwhile.
         if is_aligned {
-            hide_merged(promoting, is_whole, steps).await?;
+            make_up_for_merged(promoting, is_whole, steps).await?;
         }
         if !(is_aligned && is_whole) {
             let raising = promoting.raise_revision(seen);
@@ -81,6 +81,12 @@ pub async fn open<S: Standby + Auth + Leases>(
         if missing > 0 && primary.can_go_on {
             return Err(ran_out(missing));
         }
+        // Only now: etcd works off a compaction in the background, which slows attaching down.
+        if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
+            steps.done(format!(
+                "compacted at revision {revision}, past the merged ones"
+            ));
+        }
         let gone = aloud("renewing leases", promoting.renew_leases()).await?;
         steps.done(format!("renewed leases, {gone} ran out"));
         aloud("asking whether the primary rests", resting).await?;
@@ -98,8 +104,8 @@ pub async fn open<S: Standby + Auth + Leases>(
     })
 }
 
-/// Makes sure that merged revisions of an aligned standby mislead no client.
-async fn hide_merged<S: Standby>(
+/// Pads an aligned standby, and writes the keys of its merged revisions again.
+async fn make_up_for_merged<S: Standby>(
     promoting: &mut Promoting<S>,
     is_whole: bool,
     steps: &mut Steps<'_>,
@@ -112,11 +118,6 @@ async fn hide_merged<S: Standby>(
         counted(count, "key"),
         promoting.record().strayed_keys
     ));
-    if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
-        steps.done(format!(
-            "compacted at revision {revision}, past the merged ones"
-        ));
-    }
     Ok(())
 }
 

@@ -65,12 +65,14 @@ impl<S: Standby> Promoting<S> {
         touching.await.map(drop)
     }
 
-    /// Compacts the standby past its merged revisions; the first revision that is left.
+    /// Compacts the standby past its merged revisions, unless raising its revision has done that;
+    /// the first revision that is left.
     ///
     /// # Errors
     /// As [`Self::attach_keys`].
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, writer::Error> {
-        let Some(merged) = self.record.checkpoint.merged else {
+        let merged = self.record.checkpoint.merged;
+        let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);
         };
         let revision = merged.hidden_by().0;
