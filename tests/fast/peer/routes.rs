@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::fast::peer::client::{SOON, call, exchange, get, request};
 use crate::fast::peer::harness::{
-    CLUSTER, Learner, US, append, borrowed, config, entry, eventually, heartbeat, outgoing,
+    CLUSTER, Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing,
     raft_headers,
 };
 use crate::fast::peer::member::{FakeMember, Reply};
