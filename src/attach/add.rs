@@ -22,7 +22,7 @@ impl Attaching {
     /// The URLs that the learner is to have.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        let mut urls = vec![self.config.peers.advertise.clone()];
+        let mut urls = vec![self.peers.advertise.clone()];
         for url in &self.replicas {
             if !urls.contains(url) {
                 urls.push(url.clone());
@@ -68,7 +68,7 @@ impl Attaching {
 
     /// The learner that has our URL.
     async fn listed(&self) -> Option<MemberId> {
-        let peers = &self.config.peers;
+        let peers = &self.peers;
         let looking = join::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
         match Box::pin(looking).await {
             Ok(Lookup::Found(found)) => Some(found.identity.us),

@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::judge;
 use super::primary::{PATIENCE, Primary, Voter};
 use super::report::Report;
-use crate::config::Config;
+use crate::config::Peers;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::counted;
 use crate::peer::knock::Knock;
@@ -31,8 +31,7 @@ pub(super) struct Door {
 }
 
 impl Door {
-    fn open(config: &Config, listener: TcpListener) -> Self {
-        let peers = &config.peers;
+    fn open(peers: &Peers, listener: TcpListener) -> Self {
         let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
         let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
         let port = Arc::new(port);
@@ -81,24 +80,24 @@ impl Door {
 /// Looks at the way from the members to us, before anything is added; none if we do not listen
 /// ourselves.
 pub(super) async fn check(
-    config: &Config,
+    peers: &Peers,
     primary: &Primary,
     report: &mut Report<'_>,
 ) -> Option<Door> {
-    check_url(config, primary, report).await?;
-    if let Some(tls) = &config.peers.tls
+    check_url(peers, primary, report).await?;
+    if let Some(tls) = &peers.tls
         && let Some(fault) = tls.check_ours(None).await
     {
         report.error("certificate", fault, None);
         return None;
     }
     let knock = Knock {
-        tls: config.peers.tls.as_ref(),
+        tls: peers.tls.as_ref(),
         cluster: primary.cluster,
-        url: &config.peers.advertise,
+        url: &peers.advertise,
         limit: PATIENCE,
     };
-    let address = config.peers.listen;
+    let address = peers.listen;
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
         Err(_) if knock.is_waiting().await => {
@@ -113,15 +112,15 @@ pub(super) async fn check(
             return None;
         }
     };
-    let door = Door::open(config, listener);
+    let door = Door::open(peers, listener);
     let is_us = check_ourselves(&door, &knock, address, report).await?;
     knock_all(&door, &knock, primary, is_us, report).await;
     Some(door)
 }
 
 /// Whether members can make sense of our URLs.
-async fn check_url(config: &Config, primary: &Primary, report: &mut Report<'_>) -> Option<()> {
-    let url = &config.peers.advertise;
+async fn check_url(peers: &Peers, primary: &Primary, report: &mut Report<'_>) -> Option<()> {
+    let url = &peers.advertise;
     if let Some(why) = judge::malformed(url) {
         report.error(
             "our URL",

@@ -21,7 +21,7 @@ mod primary;
 mod report;
 mod standby;
 
-use crate::config::Config;
+use crate::config::{Config, Peers};
 use crate::etcd::ids::{ClusterId, MemberId};
 use door::Door;
 use primary::{Open, Primary};
@@ -36,6 +36,7 @@ pub use report::{Check, Outcome};
 pub struct Attaching {
     /// What `run` is told.
     pub config: Config,
+    pub peers: Peers,
     /// The advertised URLs of all other replicas.
     pub replicas: Vec<String>,
 }
@@ -58,14 +59,14 @@ impl Attaching {
                 report.error("our URL", found, None);
             }
         }
-        let primary = Box::pin(Primary::meet(config, &mut report)).await;
+        let primary = Box::pin(Primary::meet(config, &self.peers, &mut report)).await;
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
             learner::check(config, primary, &self.urls(), &mut report);
             open = Box::pin(Open::to(config, primary, &mut report)).await;
             // Members that know us have nothing to find out.
             if primary.us.is_none() {
-                door = Box::pin(door::check(config, primary, &mut report)).await;
+                door = Box::pin(door::check(&self.peers, primary, &mut report)).await;
             }
         }
         host::check(

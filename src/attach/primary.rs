@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use super::judge;
 use super::report::Report;
 use crate::client::{Cluster, Members, Role};
-use crate::config::{Client, Config};
+use crate::config::{Client, Config, Peers};
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
@@ -52,8 +52,11 @@ pub(super) struct Voter {
 
 impl Primary {
     /// Asks the members; none if they cannot be asked, or are not one cluster.
-    pub(super) async fn meet(config: &Config, report: &mut Report<'_>) -> Option<Self> {
-        let peers = &config.peers;
+    pub(super) async fn meet(
+        config: &Config,
+        peers: &Peers,
+        report: &mut Report<'_>,
+    ) -> Option<Self> {
         let asking = join::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
         let (cluster, members, us) = match Box::pin(asking).await {
             Ok(Lookup::Found(found)) => {
@@ -67,7 +70,7 @@ impl Primary {
             }
         };
         let voters = members.iter().filter(|member| !member.is_learner);
-        let asked = join_all(voters.map(|member| ask(config, member))).await;
+        let asked = join_all(voters.map(|member| ask(config, peers, member))).await;
         let (mut voters, mut silent) = (Vec::new(), Vec::new());
         for answer in asked {
             match answer {
@@ -174,8 +177,8 @@ impl Primary {
 /// What etcd takes unless told otherwise.
 const REQUEST_BYTES_MAX: u64 = 3 << 19;
 
-async fn ask(config: &Config, member: &Member) -> Result<Voter, String> {
-    let tls = config.peers.tls.as_ref();
+async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, String> {
+    let tls = peers.tls.as_ref();
     let mut why = "it has no URL".to_owned();
     for url in &member.peer_urls {
         let began = Instant::now();

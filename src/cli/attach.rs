@@ -80,8 +80,16 @@ struct Attached<'a> {
 
 pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let config = args.run.check().map_err(usage)?;
+    let Some(peers) = config.source.peers().cloned() else {
+        return Err(Fatal::new(
+            Exit::Usage,
+            "this source needs no learner: start `etcd-syncer run`",
+        ));
+    };
     let attaching = Attaching {
-        config: args.run.check().map_err(usage)?,
+        config,
+        peers,
         replicas: args.replica_peer_urls.concat(),
     };
     let (verb, runtime) = (args.verb, super::runtime()?);

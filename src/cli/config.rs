@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::parse::Sources;
 use super::report;
-use crate::config::{self, RunArgs, Setting, Source};
+use crate::config::{self, Origin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -54,10 +54,10 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             None => format!("# {name}: (not shown)"),
         };
         let source = match source {
-            Source::Flag => "command line",
-            Source::Environment { variable } => variable,
-            Source::File { file, line } => &format!("{file}:{line}"),
-            Source::Default => "default",
+            Origin::Flag => "command line",
+            Origin::Environment { variable } => variable,
+            Origin::File { file, line } => &format!("{file}:{line}"),
+            Origin::Default => "default",
         };
         writeln!(out, "{setting:<44} # {source}")?;
     }

@@ -20,7 +20,8 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
     let ended = runtime.block_on(async {
         let scope = config.replica.scope.prefixes().to_string();
         let mut board = Board::new(&config.replica.stream, scope, config.protected());
-        board.url.clone_from(&config.peers.advertise);
+        board.url = config.url();
+        board.source_name = config.source.name();
         board.events = events;
         board.check_every = config.replica.check_every;
         board.commands = config.commands();

@@ -19,12 +19,12 @@ pub struct Setting {
     /// As it could be typed; none for a secret, or a text that may be one.
     pub value: Option<String>,
     #[serde(flatten)]
-    pub source: Source,
+    pub source: Origin,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "source", rename_all = "snake_case")]
-pub enum Source {
+pub enum Origin {
     Flag,
     Environment { variable: String },
     File { file: String, line: u64 },
@@ -47,15 +47,15 @@ pub fn settings(
             file.place_of(option),
         ) {
             (None, _) if derived.is_none() => return None,
-            (Some(ValueSource::CommandLine), _) => Source::Flag,
-            (Some(ValueSource::EnvVariable), _) => Source::Environment {
+            (Some(ValueSource::CommandLine), _) => Origin::Flag,
+            (Some(ValueSource::EnvVariable), _) => Origin::Environment {
                 variable: variable.display().to_string(),
             },
-            (_, Some((file, line))) => Source::File {
+            (_, Some((file, line))) => Origin::File {
                 file: file.display().to_string(),
                 line,
             },
-            (_, None) => Source::Default,
+            (_, None) => Origin::Default,
         };
         Some(Setting {
             name: name.to_owned(),
@@ -74,7 +74,7 @@ pub fn settings(
             settings.push(Setting {
                 name: name.to_owned(),
                 value: None,
-                source: Source::Environment { variable },
+                source: Origin::Environment { variable },
             });
         }
     }

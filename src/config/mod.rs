@@ -13,6 +13,7 @@ mod login;
 mod peers;
 mod protection;
 mod retired;
+mod source;
 mod spelling;
 mod stream;
 mod units;
@@ -20,11 +21,12 @@ mod url;
 mod values;
 
 pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
-pub use effective::{Setting, Source, settings};
+pub use effective::{Origin, Setting, settings};
 pub use error::Error;
 pub use file::File;
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
+pub use source::Source;
 pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
@@ -179,7 +181,7 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 /// What `run` is to do.
 #[derive(Clone, Debug)]
 pub struct Config {
-    pub peers: Peers,
+    pub source: Source,
     pub standby: Client,
     /// The primary at its client URLs, if those are known.
     pub primary: Option<Client>,
@@ -207,14 +209,24 @@ pub enum OnNewHistory {
 }
 
 impl Config {
+    /// Names this replica in checkpoints and on the status page: its peer URL, or else its host
+    /// with the status port.
+    #[must_use]
+    pub fn url(&self) -> String {
+        if let Some(peers) = self.source.peers() {
+            return peers.advertise.clone();
+        }
+        let scheme = self.status_tls.as_ref().map_or("http", |_| "https");
+        let system = rustix::system::uname();
+        let host = system.nodename().to_string_lossy();
+        format!("{scheme}://{host}:{}", self.listen_status.port())
+    }
+
     /// Commands for the clusters that this process knows.
     #[must_use]
     pub fn commands(&self) -> Commands {
         let primary = self.primary.as_ref().map(|primary| &primary.reached);
-        self.commands_for(
-            primary.unwrap_or(&Reached::default()),
-            &self.peers.advertise,
-        )
+        self.commands_for(primary.unwrap_or(&Reached::default()), &self.url())
     }
 
     /// The same with this way to the primary, and these URLs of the learner.
@@ -251,7 +263,8 @@ impl Config {
         let clients = [Some(&self.standby), self.primary.as_ref()];
         let clients = clients.into_iter().flatten();
         let links = clients.filter_map(|client| client.session.tls());
-        let ours = [self.peers.tls.as_ref(), self.status_tls.as_ref()];
+        let peers = self.source.peers().and_then(|peers| peers.tls.as_ref());
+        let ours = [peers, self.status_tls.as_ref()];
         links.chain(ours.into_iter().flatten()).cloned().collect()
     }
 }
@@ -288,12 +301,12 @@ impl RunArgs {
             skip_verify: false,
             min_version,
         };
-        let peers = self.peers.check(min_version)?;
+        let source = Source::Raft(self.peers.check(min_version)?);
         let primary = self.primary.check(min_version)?;
         let status = status.load(None, |settings| settings)?;
         Ok(Config {
             status_tls: status,
-            peers,
+            source,
             primary,
             data_dir: process.data_dir.unwrap_or_else(data_dir),
             replica,

@@ -55,14 +55,17 @@ fn what_is_left_out_has_a_default() {
     assert_eq!(config.listen_status, "127.0.0.1:2391".parse().unwrap());
     let endpoints = ["http://10.1.0.1:2379"];
     assert_eq!(config.standby.endpoints, endpoints, "as etcdctl takes it");
-    assert_eq!(config.peers.advertise, "http://10.0.0.9:2390");
+    assert_eq!(
+        config.source.peers().unwrap().advertise,
+        "http://10.0.0.9:2390"
+    );
     assert_eq!(config.standby.timeout, Duration::from_secs(5));
     assert_eq!(config.lock_ttl, Duration::from_secs(5));
     assert_eq!(config.replica.compaction, CompactionPolicy::Follow);
     let limits = (config.replica.batch_ops_max, config.receive_bytes_max);
     assert_eq!(limits, (1_000, 256 << 20));
     assert!(config.dump_state.is_none() && config.primary.is_none());
-    assert!(config.peers.tls.is_none() && config.status_tls.is_none());
+    assert!(config.source.peers().unwrap().tls.is_none() && config.status_tls.is_none());
 }
 
 #[test]
@@ -71,7 +74,7 @@ fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
     let shipped = File::read(&shipped, &command()).unwrap();
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&[]).unwrap();
-    assert_eq!(config.peers.urls.len(), 3);
+    assert_eq!(config.source.peers().unwrap().urls.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
     let shown = |options: &replica::Options| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
@@ -100,7 +103,9 @@ fn the_files_of_the_kubernetes_overlays_are_good_ones() {
 
 #[test]
 fn lists_in_the_file_are_texts_with_commas_or_lists() {
-    let urls = |text: &str| file(text, &NEEDED[1..]).map(|config| config.peers.urls);
+    let urls = |text: &str| {
+        file(text, &NEEDED[1..]).map(|config| config.source.peers().unwrap().urls.clone())
+    };
     let expected = ["http://a:1", "http://b:2"];
     let commas = "primary-peer-urls: http://a:1, http://b:2";
     assert_eq!(urls(commas).unwrap(), expected);

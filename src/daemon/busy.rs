@@ -7,14 +7,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::App;
+use super::turn::Turn;
 use crate::replica::Signal;
 use crate::replica::standby::{Etcd, Failure, Standby as _};
 use crate::status::Phase;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-impl App {
+impl Turn {
     pub(super) async fn answer_promotions(&self) -> Infallible {
         let (mut standby, mut is_raised) = (self.standby(), false);
         loop {
@@ -45,7 +45,7 @@ impl App {
 
     /// Entries of a leader that is still heard do not count: they would never end.
     fn has_more(&self) -> bool {
-        let heard = self.board.learner.borrow().last_heard;
+        let heard = self.board.last_heard();
         let is_silent = heard.is_none_or(|heard| heard.elapsed() > LOOK_EVERY);
         let installs = matches!(*self.board.phase.borrow(), Phase::Installing(None));
         installs || is_silent && *self.board.replica.is_busy.borrow()

@@ -3,13 +3,14 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read as _, Write as _};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use crate::exit::{Exit, Fatal};
 
 /// A locked folder; the lock goes with the value, and with the process however it ends.
 #[derive(Debug)]
 pub(super) struct DataDir {
-    _lock: File,
+    lock: File,
     replica: u64,
 }
 
@@ -36,7 +37,7 @@ impl DataDir {
             Ok(()) => {
                 let replica = replica(&mut file).map_err(|error| failed("use lock", &error))?;
                 Ok(Self {
-                    _lock: file,
+                    lock: file,
                     replica,
                 })
             }
@@ -50,6 +51,23 @@ impl DataDir {
             )),
             Err(TryLockError::Error(error)) => Err(failed("lock", &error)),
         }
+    }
+
+    /// Records whether this process holds the stream's lock now, as the time of the file.
+    pub(super) fn note_held(&self, is_held: bool) {
+        let time = if is_held {
+            SystemTime::now()
+        } else {
+            SystemTime::UNIX_EPOCH
+        };
+        if let Err(error) = self.lock.set_modified(time) {
+            tracing::debug!(%error, "cannot note the lock: a restart will wait for it to expire");
+        }
+    }
+
+    /// How long ago a process in this folder last held the stream's lock.
+    pub(super) fn held_ago(&self) -> Option<Duration> {
+        self.lock.metadata().ok()?.modified().ok()?.elapsed().ok()
     }
 
     /// A number that every process in this folder has, and none in another one.
@@ -68,6 +86,8 @@ fn replica(file: &mut File) -> std::io::Result<u64> {
             let replica = fastrand::u64(..);
             file.set_len(0)?;
             write!(file, "{replica:016x}")?;
+            // A new replica has never held the lock.
+            file.set_modified(SystemTime::UNIX_EPOCH)?;
             Ok(replica)
         }
     }

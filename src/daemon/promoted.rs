@@ -7,7 +7,6 @@ use tokio::time::sleep;
 
 use crate::config::{Client, Config};
 use crate::exit::{Exit, Fatal};
-use crate::peer::Transport;
 use crate::replica::standby::Standby as _;
 use crate::replica::{ContactError, check_not_promoted, promoted_user};
 use crate::status::{Board, Phase};
@@ -17,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const AFTER_REFUSAL: Duration = Duration::from_secs(20);
 
 /// Waits until such a process is to end.
-pub(super) async fn wait(config: &Config, board: &Board, transport: &Transport) -> Fatal {
+pub(super) async fn wait(config: &Config, board: &Board) -> Fatal {
     let (mut standby, stream) = (config.standby_client(None), &config.replica.stream);
     loop {
         sleep(LOOK_EVERY).await;
@@ -26,7 +25,7 @@ pub(super) async fn wait(config: &Config, board: &Board, transport: &Transport) 
             Phase::Halted(_) | Phase::Installing(Some(_))
         );
         // A primary that counts us as a voter still needs our acknowledgements.
-        if !is_idle || *transport.is_voter().borrow() {
+        if !is_idle || board.learner.borrow().is_voter {
             continue;
         }
         let mut found = check_not_promoted(&mut standby, stream).await;

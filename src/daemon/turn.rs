@@ -1,399 +1,50 @@
-//! One turn of a replica: it waits for the lock, writes the stream, and gives the lock away.
+//! The context of a stream while its process holds the lock.
 
-use std::convert::Infallible;
-use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use tokio::net::TcpSocket;
-use tokio::sync::mpsc;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::door::Door;
-use super::waiting::Presence;
-use super::{App, listen_error, meet, panicked, promoted, voter};
+use crate::client::Members;
 use crate::config::Config;
-use crate::exit::{Exit, Fatal};
-use crate::peer::Inbound;
+use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
-use crate::replica::lock::{Lock, Lost, WaitsFor, Wanted};
 use crate::replica::standby::Etcd;
 use crate::status::{Board, Phase};
 
-/// Time between two looks at whether the primary is reached.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time between two questions of a replica that waits, whether the primary would know it.
-const ASK_EVERY: Duration = Duration::from_secs(30);
-/// How long somebody else may have the port that was ours.
-const PORT_PATIENCE: Duration = Duration::from_secs(10);
-/// How long the lock is free for others, if we cannot make use of it.
-const ASIDE: Duration = Duration::from_secs(1);
-
-/// How a turn ended.
-enum Over {
-    Process(Exit),
-    /// Another replica has the lock, or may have it.
-    Lost,
-    /// The primary is out of our reach.
-    CutOff,
-}
-
-/// What came of waiting for the lock.
-enum Taken {
-    Ours(Box<Lock<Etcd>>),
-    Over(Over),
-}
-
-/// What outlives a turn.
-pub(super) struct Process {
+pub(super) struct Turn {
     pub(super) config: Config,
     pub(super) board: Arc<Board>,
     pub(super) metrics: Metrics,
+    /// Cancelled with `quit`, and when the lock is lost or given up.
     pub(super) stop: CancellationToken,
-    /// Stays the same for all processes in this data directory.
-    pub(super) replica: u64,
+    /// Cancelled when the process is told to end, and when the standby was promoted.
+    pub(super) quit: CancellationToken,
+    pub(super) holder: Holder,
+    /// An endpoint of the standby that answered.
+    pub(super) endpoint: String,
 }
 
-impl Process {
-    /// Returns how the process is to end; none if another replica writes the stream now.
-    pub(super) async fn turn(&self, is_first: bool) -> Result<Option<Exit>, Fatal> {
-        self.board.clear();
-        let address = self.config.peers.listen;
-        let unusable = |error| listen_error("--listen-peer-url", address, &error);
-        // The address is ours and closed: members go on to the URL of the replica with the lock.
-        let socket = self.bind(address, is_first).await.map_err(unusable)?;
-        let (mut door, inbox) = Door::new(&self.config, socket);
-        let transport = door.transport.clone();
-        let withdrawing = Box::pin(voter::withdraw(&self.config, &self.board, &transport));
-        let over = tokio::select! {
-            over = Box::pin(self.pass(&mut door, inbox, is_first)) => over,
-            never = withdrawing => match never {},
-        };
-        let is_removed = match &over {
-            Ok(Over::Process(exit)) => *exit == Exit::Removed,
-            Ok(Over::Lost | Over::CutOff) => false,
-            Err(fatal) => fatal.exit == Exit::Removed,
-        };
-        if is_removed {
-            voter::settle(&self.config, &transport).await;
-        }
-        door.close().await;
-        match over? {
-            Over::Lost => Ok(None),
-            Over::CutOff => {
-                // If nobody wants the lock, we go on trying.
-                let _stopped = self.stop.run_until_cancelled(sleep(ASIDE)).await;
-                Ok(None)
-            }
-            Over::Process(exit) => Ok(Some(exit)),
-        }
+impl Turn {
+    pub(super) fn standby(&self) -> Etcd {
+        self.config.standby_client(Some(&self.endpoint))
     }
 
-    /// Waits for the lock, and writes the stream.
-    async fn pass(
-        &self,
-        door: &mut Door,
-        inbox: mpsc::Receiver<Inbound>,
-        is_first: bool,
-    ) -> Result<Over, Fatal> {
-        let mut lock = match self.lock(door, is_first).await {
-            Ok(Taken::Ours(lock)) => lock,
-            Ok(Taken::Over(over)) => return Ok(over),
-            Err(fatal) => return Err(Box::pin(meet::unless_primary(&self.config, fatal)).await),
-        };
-        match door.open(&self.config) {
-            Ok(()) => self.write(&mut lock, door, inbox).await,
-            Err(error) => {
-                lock.release().await;
-                if !is_first && error.kind() == ErrorKind::AddrInUse {
-                    return Ok(Over::Lost);
-                }
-                let address = self.config.peers.listen;
-                Err(listen_error("--listen-peer-url", address, &error))
-            }
-        }
+    /// The primary's client URLs, to be asked, if they are known.
+    pub(super) fn primary(&self) -> Option<Members> {
+        let primary = self.config.primary.clone()?;
+        Some(Members::new(primary.endpoints, &primary.session))
     }
 
-    /// The port is closed between two turns, and `attach` may look at it just then.
-    async fn bind(&self, address: SocketAddr, is_first: bool) -> std::io::Result<TcpSocket> {
-        let began = Instant::now();
-        loop {
-            match bound(address) {
-                Err(error)
-                    if error.kind() == ErrorKind::AddrInUse
-                        && !is_first
-                        && began.elapsed() < PORT_PATIENCE =>
-                {
-                    sleep(PORT_PATIENCE / 50).await;
-                }
-                done => return done,
-            }
-        }
+    /// Shows what is done before the stream begins.
+    pub(super) fn contacting(&self, what: &str) {
+        let phase = Phase::Contacting(what.to_owned());
+        self.board.phase.send_replace(phase);
     }
 
-    async fn lock(&self, door: &mut Door, is_first: bool) -> Result<Taken, Fatal> {
-        let wanted = Wanted {
-            stream: self.config.replica.stream.clone(),
-            replica: self.replica,
-            url: self.config.peers.advertise.clone(),
-            is_first,
-            ttl: self.config.lock_ttl,
-        };
-        let standby = self.config.standby_client(None);
-        let show = |what| {
-            self.board.phase.send_replace(match what {
-                WaitsFor::Standby(what) => Phase::Contacting(what),
-                WaitsFor::Holder(what) => Phase::Waiting(what),
-            });
-        };
-        let mut presence = Presence::new(&self.config);
-        let taken = tokio::select! {
-            taken = Box::pin(Lock::take(standby, &wanted, &self.stop, show)) => {
-                let stopped = Taken::Over(Over::Process(Exit::Ok));
-                taken.map(|lock| lock.map_or(stopped, |lock| Taken::Ours(Box::new(lock))))
-            }
-            never = Box::pin(self.look_for_us()) => match never {},
-            never = Box::pin(presence.keep(&self.board)) => match never {},
-            () = Box::pin(self.stand_in(door)) => Ok(Taken::Over(Over::Lost)),
-        };
-        Box::pin(presence.end()).await;
-        self.board.barred.send_replace(None);
-        taken
-    }
-
-    /// Opens the port while the standby does not say who has the lock, and for a primary that
-    /// counts us as a voter; ends if another replica has the lock.
-    async fn stand_in(&self, door: &mut Door) {
-        let transport = door.transport.clone();
-        let (mut phase, mut is_voter) = (self.board.phase.subscribe(), transport.is_voter());
-        let is_held = |phase: &Phase| matches!(phase, Phase::Waiting(_));
-        let is_unknown = |phase: &Phase| matches!(phase, Phase::Contacting(_));
-        let standing_in = async {
-            // The board and the transport are ours, so all of these end with a value.
-            tokio::select! {
-                waits = phase.wait_for(is_unknown) => drop(waits),
-                voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
-            }
-            if is_held(&self.board.phase.borrow()) {
-                return std::future::pending().await;
-            }
-            if let Err(error) = door.open(&self.config) {
-                tracing::warn!(%error, "cannot open the peer port before the lock is ours");
-                return std::future::pending().await;
-            }
-            drop(phase.wait_for(is_held).await);
-        };
+    pub(super) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
-            never = Box::pin(meet::introduce(&self.config, &transport)) => match never {},
-            () = standing_in => {}
-        }
-    }
-
-    /// Finds out, while another replica writes, whether this one could: the learner may lack its
-    /// URL.
-    async fn look_for_us(&self) -> Infallible {
-        let mut phase = self.board.phase.subscribe();
-        loop {
-            let waits = phase.wait_for(|phase| matches!(phase, Phase::Waiting(_)));
-            // The board is ours, so this ends with a phase.
-            drop(waits.await);
-            let barred = meet::why_barred(&self.config).await;
-            if let Some(why) = &barred
-                && self.board.barred.borrow().is_none()
-            {
-                tracing::warn!("this replica could not take over: {why}");
-            }
-            self.board.barred.send_replace(barred);
-            sleep(ASK_EVERY).await;
-        }
-    }
-
-    /// Runs the stream as long as we have the lock, and gives it away if it is still ours.
-    async fn write(
-        &self,
-        lock: &mut Lock<Etcd>,
-        door: &Door,
-        inbox: mpsc::Receiver<Inbound>,
-    ) -> Result<Over, Fatal> {
-        let quit = self.stop.child_token();
-        let stop = quit.child_token();
-        let app = App {
-            config: self.config.clone(),
-            board: Arc::clone(&self.board),
-            stop: stop.clone(),
-            quit,
-            holder: lock.holder().clone(),
-            endpoint: lock.standby().endpoint().to_owned(),
-            transport: door.transport.clone(),
-        };
-        let is_voter = door.transport.is_voter();
-        let mut living = Box::pin(self.live(app, inbox));
-        let (ended, over) = tokio::select! {
-            ended = &mut living => (ended, None),
-            lost = self.keep(lock) => {
-                tracing::warn!("the lock is lost: {lost}");
-                if *is_voter.borrow() {
-                    // It needs no lock to acknowledge.
-                    door.transport.set_muted(true);
-                } else {
-                    // Another replica may be a member of the primary in our name already.
-                    door.shut();
-                }
-                stop.cancel();
-                (living.await, Some(Over::Lost))
-            }
-            () = self.cut_off() => {
-                stop.cancel();
-                (living.await, Some(Over::CutOff))
-            }
-        };
-        let over = match ended {
-            Ok(Exit::TakenOver) => Ok(Over::Lost),
-            Ok(Exit::Ok) => Ok(over.unwrap_or(Over::Process(Exit::Ok))),
-            Ok(exit) => Ok(Over::Process(exit)),
-            Err(fatal) if fatal.exit == Exit::TakenOver => {
-                tracing::warn!("{fatal}");
-                Ok(Over::Lost)
-            }
-            Err(fatal) => Err(fatal),
-        };
-        // Before the port is closed: whoever sees that takes the lock, and this would end it.
-        if !matches!(over, Ok(Over::Lost)) {
-            lock.release().await;
-        }
-        if matches!(over, Ok(Over::Lost | Over::CutOff)) && *is_voter.borrow() {
-            let (config, board) = (&self.config, &self.board);
-            let staying = voter::stay(config, board, &door.transport, &self.stop);
-            return Box::pin(staying).await.map(Over::Process);
-        }
-        over
-    }
-
-    /// Runs the stream in a task of its own, until it ends or the standby is promoted.
-    async fn live(&self, app: App, inbox: mpsc::Receiver<Inbound>) -> Result<Exit, Fatal> {
-        let (quit, transport) = (app.quit.clone(), app.transport.clone());
-        let mut living = tokio::spawn(Box::pin(app.live(inbox, self.metrics.clone())));
-        tokio::select! {
-            ended = &mut living => ended.map_err(|_| panicked())?,
-            why = Box::pin(promoted::wait(&self.config, &self.board, &transport)) => {
-                quit.cancel();
-                living.await.map_err(|_| panicked())?.and(Err(why))
-            }
-        }
-    }
-
-    /// Renews the lock until another replica may have it. The only one goes on without it, with the
-    /// entries that it holds: a lost primary may not have them any more, and each write is guarded.
-    async fn keep(&self, lock: &mut Lock<Etcd>) -> Lost {
-        loop {
-            let lost = lock.keep().await;
-            if !self.is_alone() {
-                return lost;
-            }
-            tracing::warn!(
-                "{lost}: the lock is lost. No other replica can have it, so the stream goes on"
-            );
-            lock.regain().await;
-            tracing::info!("the lock is ours again");
-        }
-    }
-
-    /// Waits until the primary has been out of reach for so long that another replica should try.
-    async fn cut_off(&self) {
-        let mut reached = Instant::now();
-        while reached.elapsed() < self.config.lock_ttl * 2 {
-            sleep(LOOK_EVERY).await;
-            if self.reaches_primary() {
-                reached = Instant::now();
-            }
-        }
-    }
-
-    /// Whether the primary is within reach, or not needed now.
-    fn reaches_primary(&self) -> bool {
-        match *self.board.phase.borrow() {
-            Phase::Joining(_) => false,
-            // Alone we lose nothing by waiting here.
-            Phase::Streaming | Phase::Installing(Some(_)) => self.is_alone() || self.hears_leader(),
-            // A snapshot that is being installed is here.
-            Phase::Installing(None)
-            | Phase::Waiting(_)
-            | Phase::Contacting(_)
-            | Phase::Halted(_) => true,
-        }
-    }
-
-    fn hears_leader(&self) -> bool {
-        let last = self.board.learner.borrow().last_heard;
-        last.is_some_and(|last| last.elapsed() < LOOK_EVERY * 2)
-    }
-
-    /// Whether the learner has no URL but ours.
-    fn is_alone(&self) -> bool {
-        self.board.joined.borrow().as_ref().is_some_and(|joined| {
-            let members = joined.transport.members();
-            let us = members.iter().find(|member| member.id == joined.member);
-            us.is_some_and(|us| us.peer_urls.len() == 1)
-        })
-    }
-}
-
-/// A socket that has the address and refuses connections.
-fn bound(address: SocketAddr) -> std::io::Result<TcpSocket> {
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4(),
-        SocketAddr::V6(_) => TcpSocket::new_v6(),
-    }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    Ok(socket)
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{Args as _, Command, FromArgMatches as _};
-
-    use super::*;
-    use crate::config::RunArgs;
-
-    fn process() -> Process {
-        let args = [
-            "run",
-            "--primary-peer-urls=http://10.0.0.1:2380",
-            "--listen-peer-url=http://0.0.0.0:2390",
-            "--advertise-peer-url=http://10.0.0.9:2390",
-            "--standby-endpoints=10.1.0.1:2379",
-        ];
-        let matches = RunArgs::augment_args(Command::new("run")).get_matches_from(args);
-        let args = RunArgs::from_arg_matches(&matches).unwrap();
-        Process {
-            config: args.check().unwrap(),
-            board: Arc::new(Board::new("test", String::new(), Vec::new())),
-            metrics: Metrics::register(&prometheus::Registry::new()).unwrap(),
-            stop: CancellationToken::new(),
-            replica: 1,
-        }
-    }
-
-    /// Another replica may hear the leader that this one does not.
-    #[tokio::test]
-    async fn whoever_needs_the_primary_must_hear_its_leader() {
-        let process = process();
-        for (phase, without, with) in [
-            (Phase::Joining("x".into()), false, false),
-            (Phase::Streaming, false, true),
-            (Phase::Installing(Some("x".into())), false, true),
-            (Phase::Installing(None), true, true),
-            (Phase::Contacting("x".into()), true, true),
-        ] {
-            process.board.phase.send_replace(phase.clone());
-            for (last_heard, reaches) in [(None, without), (Some(Instant::now()), with)] {
-                let learner = &process.board.learner;
-                learner.send_modify(|view| view.last_heard = last_heard);
-                assert_eq!(process.reaches_primary(), reaches, "{phase:?}");
-            }
+            done = work => Some(done),
+            () = self.stop.cancelled() => None,
         }
     }
 }

@@ -15,7 +15,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(3);
 /// A takeover waits no longer for the lease to be revoked: it expires anyway.
 const REVOKE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A lease without keys. Nothing but `status` depends on it.
+/// A lease without keys. Only `status` and a writer that is cut off from its source look at it.
 pub(super) struct Presence {
     standby: Cluster,
     lease: LeaseId,
@@ -24,9 +24,11 @@ pub(super) struct Presence {
 
 impl Presence {
     pub(super) fn new(config: &Config) -> Self {
+        // Replicas without a peer port do not know each other, and share one lease.
+        let url = config.source.peers().map_or("", |peers| &peers.advertise);
         Self {
             standby: config.standby.cluster(Role::STANDBY, Duration::ZERO),
-            lease: waiting_lease(&config.replica.stream, &config.peers.advertise),
+            lease: waiting_lease(&config.replica.stream, url),
             may_exist: false,
         }
     }
@@ -42,6 +44,13 @@ impl Presence {
                 self.standby.leave_endpoint();
             }
         }
+    }
+
+    /// Whether a replica shows itself by this lease.
+    pub(super) async fn is_shown(&self) -> bool {
+        let found = self.standby.look_at_leases(&[self.lease]).await;
+        let found = found.inspect_err(|_| self.standby.leave_endpoint());
+        found.is_ok_and(|found| found.iter().any(Option::is_some))
     }
 
     async fn renew(&mut self) -> Result<(), Failure> {

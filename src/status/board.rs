@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::events::Events;
 use super::keys::KeysPage;
 use super::pace::{Pace, Sample};
+use super::source::{RAFT, SourceView};
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Halt;
@@ -41,8 +42,6 @@ pub struct Joined {
     pub primary: ClusterId,
     /// We, in the primary.
     pub member: MemberId,
-    /// The standby, once it was asked.
-    pub standby: Option<ClusterId>,
     /// The transport, for its counters.
     pub transport: Transport,
 }
@@ -72,6 +71,11 @@ pub struct Board {
     pub barred: watch::Sender<Option<String>>,
     /// Who takes part, as soon as it is known.
     pub joined: watch::Sender<Option<Joined>>,
+    /// The standby, once it was asked.
+    pub standby: watch::Sender<Option<ClusterId>>,
+    pub source_name: &'static str,
+    /// The report of any source but the learner.
+    pub source: watch::Sender<SourceView>,
     /// The learner's figures.
     pub learner: watch::Sender<learner::View>,
     /// The way to the standby.
@@ -101,6 +105,9 @@ impl Board {
             phase: watch::Sender::new(Phase::Joining("starting".to_owned())),
             barred: watch::Sender::new(None),
             joined: watch::Sender::new(None),
+            standby: watch::Sender::new(None),
+            source_name: RAFT,
+            source: watch::Sender::default(),
             learner: watch::Sender::default(),
             replica: replica::Shown::default(),
             proof: watch::Sender::new(None),
@@ -125,6 +132,13 @@ impl Board {
         self.pace().note(sample);
     }
 
+    /// When the primary was last heard, by any source.
+    #[must_use]
+    pub fn last_heard(&self) -> Option<Instant> {
+        let learner = self.learner.borrow().last_heard;
+        learner.or(self.source.borrow().last_heard)
+    }
+
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
         // Whoever held it only assigned fields.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
@@ -141,6 +155,8 @@ impl Board {
     /// Forgets what a stream has shown that is over.
     pub fn clear(&self) {
         self.joined.send_replace(None);
+        self.standby.send_replace(None);
+        self.source.send_replace(SourceView::default());
         self.learner.send_replace(learner::View::default());
         self.proof
             .send_modify(|proof| *proof = proof.take().map(|_| Proof::default()));

@@ -12,6 +12,7 @@ use super::page::{
     RevisionPage, StatePage, TransportPage,
 };
 use super::snapshot::SnapshotPage;
+use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::RaftIndex;
@@ -66,13 +67,13 @@ impl Page {
         let primary = proof.as_ref().and_then(|proof| proof.committed);
         let age =
             |at: Option<Instant>| at.map(|at| now.saturating_duration_since(at).as_secs_f64());
-        let standby = joined.as_ref().and_then(|joined| joined.standby);
         let (name, waiting_for, halted) = parts(phase);
-        let last_heard_seconds = age(learner.last_heard);
+        let last_heard_seconds = age(board.last_heard());
         let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             stream: board.stream.clone(),
+            source: SourcePage::of(board.source_name, &board.source.borrow()),
             scope: board.scope.clone(),
             scope_keys: board.scope_keys.borrow().after(apply.has_scope_keys),
             phase: name.to_owned(),
@@ -85,7 +86,7 @@ impl Page {
             unix_time: since_1970(SystemTime::now()),
             uptime_seconds: age(Some(board.started)).unwrap_or_default(),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
-            standby_cluster_id: standby.map(|standby| standby.to_string()),
+            standby_cluster_id: board.standby.borrow().map(|standby| standby.to_string()),
             primary_releases: joined.as_ref().map_or_else(Vec::new, releases),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
@@ -132,6 +133,22 @@ impl Page {
         learner: &crate::learner::View,
         now: Instant,
     ) {
+        if self.source.is_raft() {
+            self.judge_learner(board, proof, learner, now);
+        } else {
+            self.judge_source(&board.source.borrow(), now);
+        }
+        self.leases = LeasesPage::of(self);
+        self.complete(&board.commands);
+    }
+
+    fn judge_learner(
+        &mut self,
+        board: &Board,
+        proof: Option<&Proof>,
+        learner: &crate::learner::View,
+        now: Instant,
+    ) {
         let age =
             |at: Option<Instant>| at.map(|at| now.saturating_duration_since(at).as_secs_f64());
         let missing = board.committed().saturating_sub(self.raft.covered);
@@ -142,8 +159,6 @@ impl Page {
         let is_told = self.raft.primary_index.is_some() || is_heard;
         let since = learner.behind_since.or(learner.last_heard);
         self.weigh(&board.pace(), is_told.then_some(missing), age(since));
-        self.leases = LeasesPage::of(self);
-        self.complete(&board.commands);
     }
 
     /// Lets the commands in it be pasted.

@@ -32,6 +32,7 @@ mod released_tests;
 mod risk;
 mod routes;
 mod snapshot;
+mod source;
 mod stored;
 mod sync;
 mod users;
@@ -45,6 +46,7 @@ pub use members::MemberPage;
 pub use page::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
 pub use routes::serve;
 pub use snapshot::SnapshotPage;
+pub use source::{SourcePage, SourceRow, SourceView};
 pub use stored::{StoredState, StoredStream, stored_streams, waiting_lease};
 
 #[cfg(test)]

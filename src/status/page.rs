@@ -10,6 +10,7 @@ use super::keys::KeysPage;
 use super::leases::LeasesPage;
 use super::members::MemberPage;
 use super::snapshot::SnapshotPage;
+use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
 
@@ -20,6 +21,8 @@ pub struct Page {
     pub version: String,
     /// The stream's name.
     pub stream: String,
+    #[serde(default)]
+    pub source: SourcePage,
     /// Which keys it replicates and how they are named in the standby, as options say it.
     pub scope: String,
     /// How many keys that is on each side.

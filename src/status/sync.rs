@@ -22,6 +22,7 @@ impl Page {
     pub fn sync(&self) -> String {
         match (&self.not_in_sync, &self.proof) {
             (Some(why), _) => format!("no: {why}"),
+            (None, _) if !self.source.is_raft() => format!("yes: {}", self.source.evidence),
             (None, Some(proof)) => format!(
                 "yes: at index {} member {} had the standby's revision {}, {:.1} s ago",
                 proof.index, proof.member, proof.revision, proof.seconds_ago
@@ -68,14 +69,8 @@ impl Page {
 
     /// Why this process cannot do its job.
     fn why_not_ready(&self) -> Option<String> {
-        if let Some(halted) = &self.halted {
-            return Some(format!("halted: {}", halted.reason));
-        }
-        if let Some(what) = &self.waiting_for {
-            return Some(format!("{}: {what}", self.phase));
-        }
-        if let Some(trouble) = &self.standby_trouble {
-            return Some(trouble.clone());
+        if let Some(why) = self.why_stopped() {
+            return Some(why);
         }
         if let Some(snapshot) = self.needed_snapshot()
             && let Some(why) = snapshot.stage.strip_prefix("failed: ")
@@ -85,6 +80,16 @@ impl Page {
         // Meanwhile the standby is between two states.
         let installing = || self.why_no_lag().filter(|_| self.phase == "installing");
         self.why_not_heard().or_else(installing)
+    }
+
+    pub(super) fn why_stopped(&self) -> Option<String> {
+        if let Some(halted) = &self.halted {
+            return Some(format!("halted: {}", halted.reason));
+        }
+        if let Some(what) = &self.waiting_for {
+            return Some(format!("{}: {what}", self.phase));
+        }
+        self.standby_trouble.clone()
     }
 
     fn why_not_heard(&self) -> Option<String> {
@@ -126,7 +131,7 @@ impl Page {
         })
     }
 
-    fn why_not_whole(&self) -> Option<String> {
+    pub(super) fn why_not_whole(&self) -> Option<String> {
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
             format!(
@@ -152,6 +157,14 @@ impl Page {
                 counted(keys, "key")
             ));
         }
+        let nothing =
+            || (self.raft.durable == 0).then(|| "the primary has sent nothing yet".into());
+        self.why_not_streaming()
+            .or_else(|| self.why_not_heard())
+            .or_else(nothing)
+    }
+
+    pub(super) fn why_not_streaming(&self) -> Option<String> {
         if self.phase != "streaming" {
             let what = self.waiting_for.as_deref();
             let what = what.unwrap_or("nothing is replicated meanwhile");
@@ -164,9 +177,7 @@ impl Page {
                     .to_owned(),
             );
         }
-        let nothing =
-            || (self.raft.durable == 0).then(|| "the primary has sent nothing yet".into());
-        self.why_not_heard().or_else(nothing)
+        None
     }
 
     fn needed_snapshot(&self) -> Option<&SnapshotPage> {

@@ -53,7 +53,7 @@ const PURE: &[&str] = &[
     "attach/judge",
     "attach/report",
     "cli/status/lines",
-    "daemon/advice",
+    "daemon/raft/advice",
     "etcd/base64",
     "etcd/commands",
     "etcd/fingerprint",

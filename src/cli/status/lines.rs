@@ -20,11 +20,16 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
         line("in sync", &in_sync(page, screen)),
         line("stream", &phase(page)),
         line("at risk", &loss(page)),
-        line("log", &headroom(page)),
+        match page.source.is_raft() {
+            true => line("log", &headroom(page)),
+            false => line("source", &page.source.name),
+        },
         line("replicas", &replicas(page)),
         line("standby", &standby(page)),
         line("check", &checked(page.check.as_ref())),
     ];
+    let rows = page.source.rows.iter().filter(|row| !row.is_warning);
+    lines.extend(rows.map(|row| line(&row.label, &row.text)));
     lines.extend(alarms(page).iter().map(|alarm| {
         let text = screen.wrapped(alarm, INDENT);
         format!("{}     {text}", screen.doubtful("WARNING"))
@@ -146,6 +151,9 @@ fn replicas(page: &Page) -> String {
             Some(why) => format!("{} COULD NOT take over: {why}", page.url),
         };
     }
+    if !page.source.is_raft() {
+        return format!("{} writes", page.url);
+    }
     if us.is_none() {
         return format!("{} has not joined the primary yet", page.url);
     }
@@ -258,7 +266,10 @@ fn happened(event: &EventPage) -> String {
 
 /// What needs a person.
 fn alarms(page: &Page) -> Vec<String> {
-    let mut alarms = Vec::new();
+    let warnings = page.source.rows.iter().filter(|row| row.is_warning);
+    let mut alarms: Vec<String> = warnings
+        .map(|row| format!("{}: {}", row.label, row.text))
+        .collect();
     if page.is_voter {
         alarms.push(
             "this learner was promoted to a voter: remove it from the primary, and add it again"

@@ -49,6 +49,17 @@ pub struct Wanted {
     pub is_first: bool,
     /// How long it outlives its holder.
     pub ttl: Duration,
+    pub shortcut: Shortcut,
+}
+
+/// How a replica learns that the holder has ended before its lease expires.
+#[derive(Clone, Copy, Debug)]
+pub enum Shortcut {
+    /// Only the holder listens on its peer port.
+    PeerPorts,
+    /// An earlier process of this replica died with the lock, which cannot expire before then.
+    OursUntil(Instant),
+    None,
 }
 
 /// What a replica without the lock waits for.
@@ -244,8 +255,15 @@ async fn try_take<S: Standby + Leases>(
         Next::GiveUp => return Err(ContactError::TakenAway(stream.clone())),
         Next::Take => {}
         Next::Wait => {
-            let seen = others.look(&urls(last.as_ref(), &wanted.url)).await;
-            if !line.has_ended(last.as_ref(), seen) {
+            let has_ended = match wanted.shortcut {
+                Shortcut::PeerPorts => {
+                    let seen = others.look(&urls(last.as_ref(), &wanted.url)).await;
+                    line.has_ended(last.as_ref(), seen)
+                }
+                Shortcut::OursUntil(end) => Instant::now() < end,
+                Shortcut::None => false,
+            };
+            if !has_ended {
                 return Ok(Err(held_by()));
             }
             tracing::info!("the replica that had the lock has ended");

@@ -104,7 +104,8 @@ function showEvents(events) {
 // Label, text and a state if it needs attention.
 function details(status) {
   const { check, revision, standby_users: users, members = [] } = status;
-  const rows = [];
+  const rows = status.source.rows.map(({ label, text, is_warning: isWarning }) => (
+    [capital(label), text, isWarning ? "busy" : null]));
   if (status.is_voter) {
     rows.push(["This learner was made a voter", "Remove it from the primary, and add it again as a learner", "bad"]);
   }
@@ -145,7 +146,7 @@ function details(status) {
   const sides = `${number(primary)} on the primary, ${number(standby)} on the standby`;
   rows.push(["Keys in scope", `${status.scope || "all"}: ${sides}`, isOfNothing ? "busy" : null]);
   rows.push(["Clusters", `primary ${status.primary_cluster_id ?? "unknown"}, standby `
-    + `${status.standby_cluster_id ?? "unknown"}; we are member ${status.member_id ?? "unknown"}`]);
+    + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; we are member ${status.member_id}` : ""}`]);
   return rows;
 }
 

@@ -1,5 +1,8 @@
 // What the status means: a state (good, busy, bad or calm), a word for it, and the reason.
 
+const isLearner = (status) => status.source.name === "raft";
+const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
 function verdict(status) {
   const { phase, halted, proof, waiting_for: waitsFor, not_in_sync: why } = status;
   if (halted) {
@@ -17,7 +20,10 @@ function verdict(status) {
     const { primary, standby } = status.scope_keys ?? {};
     return standby === 0 && !primary
       ? { state: "busy", word: "In sync, without a key", why: `No key of the primary is in scope: ${status.scope}.` }
-      : { state: "good", word: "In sync", why: evidence(proof) };
+      : { state: "good", word: "In sync", why: isLearner(status) ? evidence(proof) : sentence(status.source.evidence) };
+  }
+  if (phase === "installing" && !isLearner(status)) {
+    return { state: "busy", word: "Comparing", why: sentence(waitsFor ?? why) };
   }
   if (phase === "installing") {
     // Nothing else is wrong.
@@ -86,7 +92,10 @@ function stations(status, flows) {
   const state = (isBad, isBusy) => (isIdle ? "calm" : isBad ? "bad" : isBusy ? "busy" : "good");
   const heard = raft.last_heard_seconds;
   const isSilent = heard === null || heard > 5;
-  const committed = Math.max(raft.leader_commit, raft.primary_index ?? 0);
+  const ofLearner = (row) => (isLearner(status) ? [row] : []);
+  const committed = isLearner(status)
+    ? Math.max(raft.leader_commit, raft.primary_index ?? 0) : raft.durable + (status.loss.entries ?? 0);
+  const received = isLearner(status) ? raft.received : raft.applied + held.queued_entries;
   const isJoined = status.phase === "streaming" || status.phase === "installing";
   const isLoaded = raft.applied > 0;
   const leader = status.members?.find((member) => member.is_leader)?.name || raft.leader;
@@ -96,20 +105,20 @@ function stations(status, flows) {
       state: state(isSilent && isJoined, isSilent),
       index: committed,
       rows: [
-        ["leader", leader ?? "unknown"],
+        ...ofLearner(["leader", leader ?? "unknown"]),
         ["heard", heard === null ? "never" : ago(heard)],
-        ["etcd", status.primary_releases.join(", ") || "unknown"],
+        ...ofLearner(["etcd", status.primary_releases.join(", ") || "unknown"]),
       ],
     },
     {
-      name: "Learner",
+      name: isLearner(status) ? "Learner" : capital(status.source.name),
       flow: flows && `${bytes(flows.bytes)}/s`,
       isStill: !flows?.bytes,
       state: state(status.is_voter, !isJoined),
-      index: raft.received,
+      index: received,
       rows: [
-        ["acknowledged", known(raft.acknowledged)],
-        ["in memory", raft.received ? bytes(transport.held_bytes) : "nothing"],
+        ...ofLearner(["acknowledged", known(raft.acknowledged)]),
+        ["in memory", received ? bytes(transport.held_bytes) : "nothing"],
       ],
     },
     {

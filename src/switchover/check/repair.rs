@@ -17,7 +17,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
-use crate::replica::lock::{self, Lock, lease_of};
+use crate::replica::lock::{self, Lock, Shortcut, lease_of};
 use crate::replica::standby::{Etcd, Leases, Standby};
 use crate::replica::{Found, Shown};
 use crate::switchover::stream;
@@ -72,6 +72,7 @@ impl Options {
             replica: fastrand::u64(1..),
             url: "etcd-syncer check --repair".to_owned(),
             is_first: false,
+            shortcut: Shortcut::PeerPorts,
             ttl: LOCK_TTL,
         };
         let taking = Lock::take(etcd(&self.standby).await?, &wanted, &stop, |_| {});

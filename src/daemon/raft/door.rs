@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::config::{Config, Peers};
 use crate::peer::{self, Inbound, Transport};
 use crate::tls::Port;
 
@@ -39,9 +39,13 @@ pub(super) struct Door {
 
 impl Door {
     /// A closed one, and what will come through it.
-    pub(super) fn new(config: &Config, socket: TcpSocket) -> (Self, mpsc::Receiver<Inbound>) {
+    pub(super) fn new(
+        config: &Config,
+        peers: &Peers,
+        socket: TcpSocket,
+    ) -> (Self, mpsc::Receiver<Inbound>) {
         let (transport, inbox) = Transport::new(peer::Config {
-            tls: config.peers.tls.clone(),
+            tls: peers.tls.clone(),
             spool: Some(config.data_dir.join("spool")),
             snapshot_bytes_max: config.snapshot_bytes_max,
             ..peer::Config::default()
@@ -59,7 +63,7 @@ impl Door {
     ///
     /// # Errors
     /// If the address is another's by now. Then it stays closed.
-    pub(super) fn open(&mut self, config: &Config) -> io::Result<()> {
+    pub(super) fn open(&mut self, peers: &Peers) -> io::Result<()> {
         let Some(socket) = self.socket.take() else {
             return match self.serving {
                 Some(_) => Ok(()),
@@ -67,7 +71,6 @@ impl Door {
             };
         };
         let listener = socket.listen(BACKLOG)?;
-        let peers = &config.peers;
         let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
         let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
         let (transport, closed) = (self.transport.clone(), self.closed.clone());

@@ -17,7 +17,7 @@ impl App {
         session: &mut Session,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
-        let Some(path) = &self.config.capture else {
+        let Some(path) = &self.turn.config.capture else {
             return Ok(());
         };
         if session.capture.is_none() {

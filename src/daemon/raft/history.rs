@@ -1,6 +1,5 @@
 //! Makes sure that the primary still has the history that the standby was made from. IO.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use super::App;
@@ -12,7 +11,6 @@ use crate::learner::{self, NewHistory};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::peer::former::{self, Former};
 use crate::peer::join::Found;
-use crate::replica::resync;
 use crate::status::Phase;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,25 +39,29 @@ impl App {
         let why = if checkpoint.is_disowned() {
             Some(NewHistory::FoundBefore { index })
         } else {
-            let Some(known) = self.unless_stopped(self.ask_about(joined, before)).await else {
+            let Some(known) = self
+                .turn
+                .unless_stopped(self.ask_about(joined, before))
+                .await
+            else {
                 return Ok(None);
             };
-            self.contacting("asking the standby");
+            self.turn.contacting("asking the standby");
             learner::of_members(us, (before, index), known)
         };
         match why {
             None => Ok(Some(false)),
-            Some(why) if self.config.on_new_history == OnNewHistory::Halt => {
+            Some(why) if self.turn.config.on_new_history == OnNewHistory::Halt => {
                 let message = learner::Error::from(why);
                 Err(Fatal::new(Exit::ForeignCheckpoint, message))
             }
-            Some(why) => self.copy_from_now_on(&why).await.map(|()| Some(true)),
+            Some(why) => self.turn.copy_from_now_on(&why).await.map(|()| Some(true)),
         }
     }
 
     async fn ask_about(&self, joined: &Found, former: MemberId) -> Former {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-        let tls = self.config.peers.tls.as_ref();
+        let tls = self.peers.tls.as_ref();
         loop {
             if let Some(known) = former::ask(tls, joined, former, ANSWER_TIMEOUT).await {
                 return known;
@@ -67,42 +69,8 @@ impl App {
             // Another replica may reach members that know it.
             let what = "asking the primary whether it still has the history of the standby";
             let phase = Phase::Joining(what.to_owned());
-            self.board.phase.send_replace(phase);
+            self.turn.board.phase.send_replace(phase);
             tokio::time::sleep(backoff.next_wait()).await;
         }
-    }
-
-    /// Notes in the standby that it is to stay as it is: another process may find the primary in a
-    /// state that no longer shows it.
-    pub(super) async fn disown(&self) {
-        let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
-        if let Err(error) = resync::disown(&mut standby, stream, &self.holder).await {
-            tracing::error!(
-                %error,
-                "cannot note in the standby that the primary has another history: start no other \
-                 process of this stream before `etcd-syncer resync`"
-            );
-        }
-    }
-
-    /// Has the next process make the standby the copy of the new history; the end of this one.
-    pub(super) async fn copy_from_next_start_on(&self, why: &(dyn Display + Sync)) -> Fatal {
-        match self.copy_from_now_on(why).await {
-            Ok(()) => {
-                let message =
-                    "the next process makes the standby the copy of the new history: start it";
-                Fatal::new(Exit::Halted, message)
-            }
-            Err(fatal) => fatal,
-        }
-    }
-
-    /// Notes in the standby that its keys must be compared with a snapshot.
-    async fn copy_from_now_on(&self, why: &(dyn Display + Sync)) -> Result<(), Fatal> {
-        tracing::warn!(reason = %why, "the standby becomes the copy of the primary's new history");
-        let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
-        let marked = resync::mark(&mut standby, stream, Some(&self.holder)).await;
-        marked.map_err(|error| Fatal::new(Exit::Failed, error))?;
-        Ok(())
     }
 }

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use raft::eraftpb::ConfState;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::promoted::check_as_promoted_user;
-use super::{App, meet, panicked};
+use super::{App, meet};
 use crate::config::OnNewHistory;
+use crate::daemon::panicked;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal, Halt};
 use crate::learner::{self, Cut, Delivery, Learner};
@@ -21,7 +20,7 @@ use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{CommittedEntry, Judge};
 use crate::replay::capture::Capture;
 use crate::replica::standby::Etcd;
-use crate::replica::{self, ContactError, Replica, state_file};
+use crate::replica::{self, Replica, state_file};
 use crate::status::Phase;
 
 /// What stays the same for the life of the process.
@@ -58,7 +57,7 @@ impl App {
         let learner = tokio::spawn(learner.run(stop.clone()));
         let halt = tokio::select! {
             halt = Box::pin(self.replicate(session, &mut replica, &mut source)) => halt?,
-            never = Box::pin(self.answer_promotions()) => match never {},
+            never = Box::pin(self.turn.answer_promotions()) => match never {},
         };
         if halt.is_some() {
             self.transport.set_muted(true);
@@ -69,21 +68,17 @@ impl App {
             tracing::info!(index = %replica.checkpoint().index, "stopped replicating");
             return Ok(Exit::Ok);
         };
-        let why = match taken_over(&mut replica, &halt).await {
-            Some(taken_over) => Some(taken_over),
-            None => Box::pin(self.promoted(&halt)).await,
-        };
-        if let Some(why) = why {
+        if let Some(why) = self.turn.superseded(&mut replica, &halt).await {
             return Ok(self.halted(why).await);
         }
         if let learner::End::Raft(learner::Error::NewHistory(why)) = end {
-            if self.config.on_new_history == OnNewHistory::Copy {
-                return Err(self.copy_from_next_start_on(&why).await);
+            if self.turn.config.on_new_history == OnNewHistory::Copy {
+                return Err(self.turn.copy_from_next_start_on(&why).await);
             }
             session.found_new_history = true;
         }
         if session.found_new_history {
-            self.disown().await;
+            self.turn.disown().await;
         }
         Ok(self.halted(halt).await)
     }
@@ -100,11 +95,11 @@ impl App {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            trouble: self.board.replica.trouble.subscribe(),
-            covered: self.board.replica.covered.subscribe(),
-            view: self.board.learner.clone(),
+            trouble: self.turn.board.replica.trouble.subscribe(),
+            covered: self.turn.board.replica.covered.subscribe(),
+            view: self.turn.board.learner.clone(),
         };
-        let (limit, transport) = (self.config.receive_bytes_max, self.transport.clone());
+        let (limit, transport) = (self.turn.config.receive_bytes_max, self.transport.clone());
         let mut learner = Learner::new(session.us, limit, transport, channels);
         if checkpoint.phase == checkpoint::Phase::Streaming {
             let cut = Cut {
@@ -171,23 +166,23 @@ impl App {
         let input = replica::Input {
             entries,
             durable: source.durable.clone(),
-            primary: self.primary(),
+            primary: self.turn.primary(),
             judge: session.judge.clone(),
             hurry: Some(Arc::clone(&hurry)),
         };
-        self.board.phase.send_replace(Phase::Streaming);
+        self.turn.board.phase.send_replace(Phase::Streaming);
         let stop = CancellationToken::new();
         let mut following = Box::pin(replica.follow(input, &stop));
         let (mut delivery, mut end, mut differs) = (None, None, None);
         tokio::select! {
-            () = self.stop.cancelled() => {}
+            () = self.turn.stop.cancelled() => {}
             halt = self.differs() => differs = Some(halt),
             () = self.hurry(&hurry) => {}
             ended = &mut following => end = Some(ended),
             next = self.forward(session, &mut source.deliveries, entries_in) => {
                 delivery = next;
                 // What came before it still goes to the standby; then following ends by itself.
-                end = self.unless_stopped(&mut following).await;
+                end = self.turn.unless_stopped(&mut following).await;
             }
         }
         // Told to stop, it finishes the batch in flight and no more: the rest is for the next
@@ -201,7 +196,7 @@ impl App {
         if let (replica::End::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
         }
-        if let Some(path) = &self.config.dump_state {
+        if let Some(path) = &self.turn.config.dump_state {
             state_file::write(path, replica.state())?;
         }
         Ok(Break(end.halt().or(differs)))
@@ -212,7 +207,7 @@ impl App {
     async fn hurry(&self, hurry: &Notify) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let learner = self.board.learner.borrow();
+            let learner = self.turn.board.learner.borrow();
             let silent = learner.last_heard.map(|last| last.elapsed());
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 hurry.notify_waiters();
@@ -239,54 +234,14 @@ impl App {
         }
     }
 
-    /// Why the standby does not let us in any more, if it was promoted: that ends our user, and
-    /// leaves another one with our password.
-    async fn promoted(&self, halt: &Halt) -> Option<Halt> {
-        if halt.exit != Exit::StandbyRefuses {
-            return None;
-        }
-        let looked = timeout(FENCE_PATIENCE, check_as_promoted_user(&self.config));
-        let why = looked.await.ok()?.err()?;
-        matches!(why, ContactError::Promoted { .. }).then(|| Halt::new(Exit::Fenced, &why))
-    }
-
-    /// Shows why the stream halted until a person ends the process.
     async fn halted(&self, mut halt: Halt) -> Exit {
-        if halt.exit == Exit::TakenOver {
-            tracing::warn!("{}", halt.reason);
-            return halt.exit;
+        if halt.exit == Exit::Removed {
+            let commands = meet::commands(&self.turn.config, &self.transport).await;
+            halt.reason = commands.complete(&halt.reason);
         }
-        let commands = if halt.exit == Exit::Removed {
-            meet::commands(&self.config, &self.transport).await
-        } else {
-            self.config.commands()
-        };
-        halt.reason = commands.complete(&halt.reason);
-        tracing::error!(reason = %halt.reason, "the stream has halted");
-        let exit = halt.exit;
-        let waits = !halt.ends_process();
-        self.board.phase.send_replace(Phase::Halted(halt));
-        if waits {
-            self.quit.cancelled().await;
-        }
-        exit
+        self.turn.halted(halt).await
     }
 }
-
-/// Why there is nothing wrong after all: another process writes the stream, and the standby is not
-/// as we know it.
-async fn taken_over(replica: &mut Replica<Etcd>, halt: &Halt) -> Option<Halt> {
-    if halt.ends_process() {
-        return None;
-    }
-    let checked = timeout(FENCE_PATIENCE, replica.check_fence()).await;
-    let error = checked.ok()?.err()?;
-    let halt = Halt::new(error.exit(), &error);
-    halt.ends_process().then_some(halt)
-}
-
-/// How long a halt may wait for the standby to say whose the stream is.
-const FENCE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The primary's members at a checkpoint.
 fn members(checkpoint: &Checkpoint) -> ConfState {

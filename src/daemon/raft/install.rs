@@ -24,8 +24,11 @@ impl App {
              remove this learner from the primary and add it again"
         );
         let what = "waiting for a snapshot of the primary".to_owned();
-        self.board.phase.send_replace(Phase::Installing(Some(what)));
-        self.unless_stopped(source.deliveries.recv()).await?
+        self.turn
+            .board
+            .phase
+            .send_replace(Phase::Installing(Some(what)));
+        self.turn.unless_stopped(source.deliveries.recv()).await?
     }
 
     /// Installs a snapshot. Ends early if the learner does.
@@ -36,7 +39,7 @@ impl App {
         (database, at): (Database, Cut),
         source: &mut Source,
     ) -> Result<ControlFlow<Option<Halt>>, Fatal> {
-        self.board.phase.send_replace(Phase::Installing(None));
+        self.turn.board.phase.send_replace(Phase::Installing(None));
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();
         let target = Target {
             path: database.path().to_owned(),
@@ -51,12 +54,12 @@ impl App {
             Ok(rules) => rules,
             Err(error) => return Ok(Break(Some(Halt::new(Exit::Halted, &error)))),
         };
-        let copies = self.config.on_new_history == OnNewHistory::Copy;
+        let copies = self.turn.config.on_new_history == OnNewHistory::Copy;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
             // Nothing is delivered meanwhile.
             _ended = source.deliveries.recv() => return Ok(Break(None)),
-            () = self.stop.cancelled() => {
+            () = self.turn.stop.cancelled() => {
                 tracing::info!("stopped while a snapshot is being installed");
                 return Ok(Break(None));
             }
@@ -66,14 +69,14 @@ impl App {
         };
         session.found_new_history = error.is_new_history();
         if session.found_new_history && copies {
-            return Err(self.copy_from_next_start_on(&error).await);
+            return Err(self.turn.copy_from_next_start_on(&error).await);
         }
         Ok(Break(Some(error.halt())))
     }
 
     /// Empties the standby of what is in scope, for the primary's log from its first entry.
     pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Option<Halt>> {
-        match self.unless_stopped(Box::pin(replica.restart())).await {
+        match self.turn.unless_stopped(Box::pin(replica.restart())).await {
             Some(Ok(())) => Continue(()),
             Some(Err(error)) => Break(Some(Halt::new(error.exit(), &error))),
             None => Break(None),

@@ -49,7 +49,7 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
 impl App {
     /// Waits until it is known that the standby differs from the primary.
     pub(super) async fn differs(&self) -> Halt {
-        let mut proof = self.board.proof.subscribe();
+        let mut proof = self.turn.board.proof.subscribe();
         let known = |proof: &Option<Proof>| {
             let difference = proof.as_ref().and_then(Proof::difference);
             difference.map(|difference| Halt::new(Exit::Halted, difference))

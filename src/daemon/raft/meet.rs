@@ -8,19 +8,18 @@ use tokio::time::sleep;
 use super::App;
 use super::advice::NotListed;
 use crate::client::Members;
-use crate::config::Config;
+use crate::config::{Config, Peers};
+use crate::daemon::claim::in_both;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::commands::{Commands, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::session::Session;
-use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::learner::End;
 use crate::peer::join::{self, Found, Lookup};
 use crate::peer::{Transport, members};
 use crate::replica::ContactError;
-use crate::replica::standby::Etcd;
 use crate::status::Phase;
 
 /// How long a member may take to answer a question about the membership.
@@ -30,8 +29,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// Finds out again and again which member of the primary we are, so that the transport can say what
 /// each member is asked.
-pub(super) async fn introduce(config: &Config, transport: &Transport) -> Infallible {
-    let peers = &config.peers;
+pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallible {
     loop {
         let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
         let found = match join::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await {
@@ -52,7 +50,7 @@ pub(super) async fn commands(config: &Config, transport: &Transport) -> Commands
     let members = transport.members();
     let us = transport.identity().map(|identity| identity.us);
     let us = members.iter().find(|member| Some(member.id) == us);
-    let urls = us.map_or(config.peers.advertise.clone(), |us| us.peer_urls.join(","));
+    let urls = us.map_or(config.url(), |us| us.peer_urls.join(","));
     config.commands_for(&reached(config, &members).await, &urls)
 }
 
@@ -71,12 +69,12 @@ impl App {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
             let lookup = join::find_self(
-                self.config.peers.tls.as_ref(),
-                &self.config.peers.urls,
-                &self.config.peers.advertise,
+                self.peers.tls.as_ref(),
+                &self.peers.urls,
+                &self.peers.advertise,
                 JOIN_TIMEOUT,
             );
-            let Some(lookup) = self.unless_stopped(lookup).await else {
+            let Some(lookup) = self.turn.unless_stopped(lookup).await else {
                 return Ok(None);
             };
             let waiting_for = match lookup {
@@ -88,16 +86,19 @@ impl App {
                 // waited.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
                     let why = "it had been made a voter".to_owned();
-                    return Err(removed(&self.config, &self.transport, why).await);
+                    return Err(removed(&self.turn.config, &self.transport, why).await);
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
                             Some(why) => why,
-                            None => how_to_add(&self.config, cluster, &members, false).await,
+                            None => {
+                                how_to_add(&self.turn.config, &self.peers, cluster, &members, false)
+                                    .await
+                            }
                         }
                     };
-                    match self.unless_stopped(Box::pin(advice)).await {
+                    match self.turn.unless_stopped(Box::pin(advice)).await {
                         Some(advice) => advice,
                         None => return Ok(None),
                     }
@@ -110,10 +111,11 @@ impl App {
             };
             let phase = Phase::Joining(waiting_for.clone());
             // Each turn begins here again.
-            if self.board.phase.send_replace(phase.clone()) != phase {
+            if self.turn.board.phase.send_replace(phase.clone()) != phase {
                 tracing::warn!("{waiting_for}");
             }
             if self
+                .turn
                 .unless_stopped(sleep(backoff.next_wait()))
                 .await
                 .is_none()
@@ -125,27 +127,17 @@ impl App {
 
     /// Why members would not connect to us, although they let us connect.
     async fn unfit_certificate(&self) -> Option<String> {
-        let tls = self.config.peers.tls.as_ref()?;
+        let tls = self.peers.tls.as_ref()?;
         let why = tls.check_ours(None).await?;
         Some(format!(
             "members would refuse us: {why}; mend that before you add this program to the primary"
         ))
     }
 
-    pub(super) fn standby(&self) -> Etcd {
-        self.config.standby_client(Some(&self.endpoint))
-    }
-
-    /// The primary's client URLs, to be asked, if they are known.
-    pub(super) fn primary(&self) -> Option<Members> {
-        let primary = self.config.primary.clone()?;
-        Some(Members::new(primary.endpoints, &primary.session))
-    }
-
     /// Refuses a standby that has a URL of the primary: it may not let us in to say who it is.
     pub(super) fn check_other_urls(&self, joined: &Found) -> Result<(), Fatal> {
         let theirs = joined.members.iter().flat_map(|member| &member.client_urls);
-        match in_both(&self.config.standby.endpoints, theirs) {
+        match in_both(&self.turn.config.standby.endpoints, theirs) {
             Some(_) => {
                 let same = ContactError::SameCluster(joined.identity.cluster);
                 Err(Fatal::new(Exit::SameCluster, same))
@@ -153,53 +145,16 @@ impl App {
             None => Ok(()),
         }
     }
-
-    /// Makes sure that all client URLs that answer are of the right cluster.
-    pub(super) async fn check_endpoints(
-        &self,
-        primary: ClusterId,
-        standby: ClusterId,
-        patience: Duration,
-    ) -> Result<(), Fatal> {
-        let config = &self.config.standby;
-        let standbys = Members::new(config.endpoints.clone(), &config.session);
-        for (endpoint, cluster) in standbys.clusters(patience).await {
-            if cluster != standby {
-                let message = format!(
-                    "--standby-endpoints belong to different clusters, {endpoint} to {cluster} and \
-                     another one to {standby}: name one cluster only"
-                );
-                return Err(Fatal::new(Exit::ClusterMismatch, message));
-            }
-        }
-        let Some(clients) = self.primary() else {
-            return Ok(());
-        };
-        let clusters = clients.clusters(patience).await;
-        if clusters.is_empty() {
-            tracing::warn!("the primary's client URLs do not answer, going on without");
-        }
-        for (endpoint, cluster) in clusters {
-            if cluster != primary {
-                let message = format!(
-                    "--primary-endpoints belong to cluster {cluster} ({endpoint}), but \
-                     --primary-peer-urls to {primary}: name one cluster only"
-                );
-                return Err(Fatal::new(Exit::ClusterMismatch, message));
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Why the primary does not take this process for its learner, and what to do about it.
 async fn how_to_add(
     config: &Config,
+    peers: &Peers,
     cluster: ClusterId,
     members: &[Member],
     is_waiting: bool,
 ) -> String {
-    let peers = &config.peers;
     let has_learner = members.iter().any(|member| member.is_learner);
     let asked = peers.urls.iter().take(usize::from(has_learner));
     let mut release = None;
@@ -220,8 +175,7 @@ async fn how_to_add(
 }
 
 /// Why a replica that waits could not take over, if the primary says so.
-pub(super) async fn why_barred(config: &Config) -> Option<String> {
-    let peers = &config.peers;
+pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<String> {
     let lookup = join::find_self(
         peers.tls.as_ref(),
         &peers.urls,
@@ -230,7 +184,7 @@ pub(super) async fn why_barred(config: &Config) -> Option<String> {
     );
     match lookup.await {
         Ok(Lookup::NotListed { cluster, members }) => {
-            Some(Box::pin(how_to_add(config, cluster, &members, true)).await)
+            Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
         }
         Ok(Lookup::Found(_)) => None,
         Err(error) => join_exit(&error).map(|_| error.to_string()),
@@ -252,18 +206,8 @@ pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
     reached
 }
 
-/// The first URL of ours that is one of theirs, however it is written.
-pub(super) fn in_both<'a>(
-    ours: &'a [String],
-    mut theirs: impl Iterator<Item = &'a String>,
-) -> Option<&'a String> {
-    let place = |url: &str| canonical(url).replace("https://", "http://");
-    theirs.find(|url| ours.iter().any(|ours| place(ours) == place(url)))
-}
-
 /// Why the standby does not let us in: it may be the primary.
-pub(super) async fn unless_primary(config: &Config, refused: Fatal) -> Fatal {
-    let peers = &config.peers;
+pub(super) async fn unless_primary(config: &Config, peers: &Peers, refused: Fatal) -> Fatal {
     let asked = peers
         .urls
         .iter()

@@ -126,7 +126,7 @@ pub(super) async fn stay(
 ) -> Result<Exit, Fatal> {
     transport.set_muted(true);
     let why = transport.identity().map(|identity| join::Error::Voter {
-        url: config.peers.advertise.clone(),
+        url: config.url(),
         found: Box::new(Found {
             identity,
             members: transport.members(),
@@ -149,15 +149,21 @@ pub(super) async fn stay(
 impl App {
     /// The same for a process that has not joined yet.
     pub(super) async fn join_as_voter(&self, found: Found) -> Result<Exit, Fatal> {
-        self.board.joined.send_replace(Some(Joined {
+        self.turn.board.joined.send_replace(Some(Joined {
             primary: found.identity.cluster,
             member: found.identity.us,
-            standby: None,
+
             transport: self.transport.clone(),
         }));
         self.transport.set_muted(true);
         self.transport
             .join(found.identity, found.members, found.versions);
-        stay(&self.config, &self.board, &self.transport, &self.stop).await
+        stay(
+            &self.turn.config,
+            &self.turn.board,
+            &self.transport,
+            &self.turn.stop,
+        )
+        .await
     }
 }

@@ -1,0 +1,181 @@
+//! The status of a source other than the raft log. Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::page::{LagPage, LossPage, Page};
+use crate::etcd::ids::ClusterId;
+use crate::etcd::plural::counted;
+
+pub(super) const RAFT: &str = "raft";
+/// A source that is silent for longer, or a standby that lags by more, is not in sync.
+const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
+
+/// A source's report on itself.
+#[derive(Clone, Debug, Default)]
+pub struct SourceView {
+    pub primary: Option<ClusterId>,
+    /// When the primary last proved that the source has missed nothing.
+    pub last_heard: Option<Instant>,
+    /// Updates of the primary that the standby lacks, and since when it lacks the oldest.
+    pub missing: u64,
+    pub behind_since: Option<Instant>,
+    /// Why the source cannot follow now. Makes the process unready and the lag unknown.
+    pub error: Option<String>,
+    /// Why the standby is not in sync although the source follows.
+    pub not_in_sync: Option<String>,
+    /// The evidence that follows "in sync: yes".
+    pub evidence: String,
+    pub held_bytes: usize,
+    pub received_bytes: u64,
+    pub rows: Vec<SourceRow>,
+    pub figures: BTreeMap<String, u64>,
+}
+
+/// A line of the source's own section, in `status` and on the web page.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceRow {
+    /// In lower case, at most 11 characters.
+    pub label: String,
+    pub text: String,
+    pub is_warning: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SourcePage {
+    pub name: String,
+    pub evidence: String,
+    pub rows: Vec<SourceRow>,
+    /// Counts for scripts and metrics.
+    pub figures: BTreeMap<String, u64>,
+}
+
+/// Earlier releases had no other source.
+impl Default for SourcePage {
+    fn default() -> Self {
+        Self::of(RAFT, &SourceView::default())
+    }
+}
+
+impl SourcePage {
+    pub(super) fn of(name: &str, view: &SourceView) -> Self {
+        Self {
+            name: name.to_owned(),
+            evidence: view.evidence.clone(),
+            rows: view.rows.clone(),
+            figures: view.figures.clone(),
+        }
+    }
+
+    #[must_use]
+    pub fn is_raft(&self) -> bool {
+        self.name == RAFT
+    }
+}
+
+impl Page {
+    /// Works out readiness, lag, loss and "in sync" from a source's report.
+    pub(super) fn judge_source(&mut self, view: &SourceView, now: Instant) {
+        let behind = view.behind_since.filter(|_| view.missing > 0);
+        let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
+        self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
+        self.transport.held_bytes = view.held_bytes;
+        self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
+        let unknown = self.why_not_following(view);
+        if self.phase != "waiting" {
+            self.not_ready = self.why_stopped().or_else(|| unknown.clone());
+        }
+        let is_late = behind.is_some_and(|seconds| seconds > IN_SYNC_WITHIN.as_secs_f64());
+        let late = is_late.then(|| {
+            let missing = counted(view.missing, "update");
+            format!("the standby lacks {missing} of the primary: wait until it has caught up")
+        });
+        let reasons = [
+            self.not_ready.clone(),
+            unknown.clone(),
+            view.not_in_sync.clone(),
+            self.why_not_whole(),
+            late,
+        ];
+        self.not_in_sync = reasons.into_iter().flatten().next();
+        let seconds = match unknown {
+            None => behind.unwrap_or_default(),
+            Some(_) => behind
+                .or(self.raft.last_heard_seconds)
+                .unwrap_or(self.uptime_seconds),
+        };
+        self.loss = match self.phase.as_str() {
+            "streaming" | "halted" => LossPage {
+                entries: unknown.is_none().then_some(view.missing),
+                seconds: Some(seconds),
+                ..LossPage::default()
+            },
+            _ => LossPage {
+                unknown: Some("unknown until the stream goes on".to_owned()),
+                ..LossPage::default()
+            },
+        };
+        self.lag = Some(LagPage {
+            entries: view.missing.max(u64::from(unknown.is_some())),
+            seconds,
+            unknown,
+        });
+    }
+
+    fn why_not_following(&self, view: &SourceView) -> Option<String> {
+        let silent = match self.raft.last_heard_seconds {
+            Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
+            Some(seconds) => Some(format!("the primary was not heard for {seconds:.0} s")),
+            None => Some("the primary was not heard yet".to_owned()),
+        };
+        self.why_not_streaming()
+            .or_else(|| view.error.clone())
+            .or(silent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{Board, Phase};
+
+    #[test]
+    fn a_source_is_in_sync_only_while_it_is_heard_and_the_standby_keeps_up() {
+        let start = Instant::now();
+        let now = start + Duration::from_secs(6);
+        let mut board = Board::new("test", String::new(), Vec::new());
+        board.source_name = "watch";
+        board.phase.send_replace(Phase::Streaming);
+        let said = |change: &dyn Fn(&mut SourceView)| {
+            let mut view = SourceView {
+                last_heard: Some(now),
+                evidence: "seen".into(),
+                ..SourceView::default()
+            };
+            change(&mut view);
+            board.source.send_replace(view);
+            let page = Page::of(&board, now);
+            (page.sync(), page.not_ready.is_none())
+        };
+        assert_eq!(said(&|_| ()), ("yes: seen".into(), true));
+        assert_eq!(
+            said(&|view| view.error = Some("x".into())),
+            ("no: x".into(), false)
+        );
+        assert_eq!(
+            said(&|view| view.not_in_sync = Some("y".into())),
+            ("no: y".into(), true)
+        );
+        assert_eq!(
+            said(&|view| view.last_heard = Some(start)),
+            ("no: the primary was not heard for 6 s".into(), false)
+        );
+        let (late, _) = said(&|view| (view.missing, view.behind_since) = (2, Some(start)));
+        assert!(
+            late.starts_with("no: the standby lacks 2 updates"),
+            "{late}"
+        );
+    }
+}
