@@ -1,52 +1,75 @@
-//! How a metric is described. Pure.
+//! A row of the table of metrics. Pure.
+//!
+//! A path is a JSON pointer into the status page. A flag reads as 0 or 1, a list as its length, a
+//! text as 1, and null, at the path or above it, as 0.
+
+use serde_json::Value;
 
 use super::page::Page;
 
-/// A metric. Its type follows from its name: what ends in `_total` is a counter.
+/// A metric. It is a counter if its name ends in `_total`, and a gauge otherwise.
 #[derive(Debug)]
 pub(super) struct Family {
     /// Without `etcd_syncer_`.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
-    pub(super) labels: &'static [&'static str],
     pub(super) samples: Samples,
 }
 
-/// The values of the labels, and that of the metric.
+/// Label values, and the value of the metric.
 pub(super) type Labelled<'a> = (Vec<&'a str>, f64);
 
-/// Where its values stand.
 #[derive(Debug)]
 pub(super) enum Samples {
-    One(fn(&Page) -> f64),
-    Many(fn(&Page) -> Vec<Labelled<'_>>),
+    Path(&'static str),
+    /// A label, and a path for each of its values.
+    Paths(&'static str, &'static [(&'static str, &'static str)]),
+    Computed(fn(&Page) -> f64),
+    /// Labels, and a function that computes the series.
+    Series(&'static [&'static str], fn(&Page) -> Vec<Labelled<'_>>),
+}
+
+pub(super) const fn metric(name: &'static str, help: &'static str, samples: Samples) -> Family {
+    Family {
+        name,
+        help,
+        samples,
+    }
 }
 
 impl Family {
     pub(super) fn is_counter(&self) -> bool {
         self.name.ends_with("_total")
     }
-}
 
-pub(super) const fn one(name: &'static str, help: &'static str, value: fn(&Page) -> f64) -> Family {
-    Family {
-        name,
-        help,
-        labels: &[],
-        samples: Samples::One(value),
+    pub(super) fn labels(&self) -> &[&'static str] {
+        match &self.samples {
+            Samples::Path(_) | Samples::Computed(_) => &[],
+            Samples::Paths(label, _) => std::slice::from_ref(label),
+            Samples::Series(labels, _) => labels,
+        }
+    }
+
+    /// `json` is `page`, serialised.
+    pub(super) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Labelled<'a>> {
+        match self.samples {
+            Samples::Path(path) => vec![(Vec::new(), number(json, path))],
+            Samples::Paths(_, paths) => paths
+                .iter()
+                .map(|(label, path)| (vec![*label], number(json, path)))
+                .collect(),
+            Samples::Computed(value) => vec![(Vec::new(), value(page))],
+            Samples::Series(_, series) => series(page),
+        }
     }
 }
 
-pub(super) const fn many(
-    name: &'static str,
-    help: &'static str,
-    labels: &'static [&'static str],
-    values: fn(&Page) -> Vec<Labelled<'_>>,
-) -> Family {
-    Family {
-        name,
-        help,
-        labels,
-        samples: Samples::Many(values),
+fn number(json: &Value, path: &str) -> f64 {
+    match json.pointer(path) {
+        None | Some(Value::Null | Value::Bool(false)) => 0.0,
+        Some(Value::Bool(true) | Value::String(_) | Value::Object(_)) => 1.0,
+        // etcd uses the revision -1 for "none".
+        Some(Value::Number(number)) => number.as_f64().unwrap_or_default().max(0.0),
+        Some(Value::Array(list)) => list.len() as f64,
     }
 }

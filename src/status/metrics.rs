@@ -1,16 +1,15 @@
-//! The page's figures for Prometheus, set when somebody asks; the histograms of batches are filled
-//! where batches are written.
+//! Serves the status page as Prometheus metrics. They are set at each scrape, except for the
+//! batch histograms, which the replica fills.
 
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
 use super::families;
-use super::family::{Family, Samples};
+use super::family::Family;
 use super::older;
 use super::page::Page;
 
-/// What [`families::ALL`] and [`older::ALL`] list, registered.
 #[derive(Debug)]
 pub(super) struct Metrics {
     registry: Registry,
@@ -26,7 +25,7 @@ enum Values {
 }
 
 impl Metrics {
-    /// Serves what is in the registry, too.
+    /// Metrics that are already in `registry` are served too.
     pub(super) fn register(registry: Registry) -> prometheus::Result<Self> {
         #[cfg(target_os = "linux")]
         registry.register(Box::new(
@@ -39,9 +38,12 @@ impl Metrics {
         let all = all.map(|(family, registry)| {
             let opts = Opts::new(full(family.name), family.help);
             let values = if family.is_counter() {
-                Values::Counter(registered(registry, CounterVec::new(opts, family.labels)?)?)
+                Values::Counter(registered(
+                    registry,
+                    CounterVec::new(opts, family.labels())?,
+                )?)
             } else {
-                Values::Gauge(registered(registry, GaugeVec::new(opts, family.labels)?)?)
+                Values::Gauge(registered(registry, GaugeVec::new(opts, family.labels())?)?)
             };
             Ok((family, values))
         });
@@ -53,7 +55,6 @@ impl Metrics {
         })
     }
 
-    /// Everything there is to serve of this page.
     pub(super) fn gather(&self, page: &Page) -> Vec<MetricFamily> {
         self.set(page);
         let mut served = self.registry.gather();
@@ -77,13 +78,10 @@ impl Metrics {
     }
 
     fn set(&self, page: &Page) {
+        let json = serde_json::json!(page);
         for (family, values) in &self.families {
-            let samples = match family.samples {
-                Samples::One(value) => vec![(Vec::new(), value(page))],
-                Samples::Many(values) => values(page),
-            };
-            // Labels that are not true any longer go. The tasks count; a counter only shows their
-            // sum, which never falls.
+            let samples = family.read(page, &json);
+            // The reset drops stale labels. Counters never fall, as the page holds running totals.
             match values {
                 Values::Gauge(gauge) => {
                     gauge.reset();
@@ -119,7 +117,10 @@ mod tests {
     use std::collections::BTreeSet;
     use std::fmt::Write;
 
+    use serde_json::json;
+
     use super::*;
+    use crate::status::family::Samples;
 
     const GUIDE: &str = include_str!("../../deploy/guide/metrics.md");
 
@@ -130,7 +131,7 @@ mod tests {
             writeln!(text, "## {title}\n").unwrap();
             writeln!(text, "| metric | labels | meaning |\n| --- | --- | --- |").unwrap();
             for family in *families {
-                let labels = family.labels.iter().map(|label| format!("`{label}`"));
+                let labels = family.labels().iter().map(|label| format!("`{label}`"));
                 let labels = labels.collect::<Vec<_>>().join(", ");
                 let (name, help) = (family.name, family.help);
                 writeln!(text, "| `etcd_syncer_{name}` | {labels} | {help} |").unwrap();
@@ -169,13 +170,60 @@ mod tests {
         assert_eq!(served, listed);
     }
 
+    /// A page with every optional part that a path leads through.
+    fn full_page() -> Page {
+        let mut json = json!(crate::status::released_tests::page());
+        json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
+        json["revision"]["merged"] = json!([3, 5]);
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn every_path_exists_in_the_status_page() {
+        let json = json!(full_page());
+        for (family, _) in Metrics::register(Registry::new()).unwrap().families {
+            let paths = match family.samples {
+                Samples::Path(path) => vec![path],
+                Samples::Paths(_, paths) => paths.iter().map(|(_, path)| *path).collect(),
+                Samples::Computed(_) | Samples::Series(..) => continue,
+            };
+            for path in paths {
+                assert!(json.pointer(path).is_some(), "{}: {path}", family.name);
+            }
+        }
+    }
+
+    #[test]
+    fn every_kind_of_field_reads_as_a_number() {
+        let mut page = full_page();
+        page.snapshot = None;
+        page.is_frozen = true;
+        page.disagreements = vec![7, 8];
+        page.revision.standby_compact = -1;
+        page.standby_users.as_mut().unwrap().enable_pending = Some("no root".to_owned());
+        let served = Metrics::register(Registry::new()).unwrap().gather(&page);
+        let text = prometheus::TextEncoder::new()
+            .encode_to_string(&served)
+            .unwrap();
+        for line in [
+            "snapshot_keys 0",
+            "primary_frozen 1",
+            "promoted_to_voter 0",
+            "disagreements_total 2",
+            "standby_compact_revision 0",
+            "standby_auth_pending 1",
+            "standby_merged_revision 5",
+            "revision{cluster=\"primary\"} 66",
+        ] {
+            assert!(text.lines().any(|it| it == full(line)), "{line}:\n{text}");
+        }
+    }
+
     #[test]
     fn names_follow_the_conventions() {
         for (_, families) in families::ALL {
-            for Family {
-                name, help, labels, ..
-            } in *families
-            {
+            for family in *families {
+                let (name, help, labels) = (family.name, family.help, family.labels());
                 assert!(help.ends_with('.'), "{name}: {help}");
                 let name = name.strip_suffix("_total").unwrap_or(name);
                 for unit in ["seconds", "bytes"] {

@@ -26,7 +26,7 @@ fn each(name: &str) -> impl Iterator<Item = String> {
 }
 
 /// The status of a process of 39c31c0, as `etcd-syncer status` reads it now.
-fn page() -> Page {
+pub(super) fn page() -> Page {
     let all = released();
     let last = all.iter().find(|folder| folder.ends_with("39c31c0"));
     let status = std::fs::read_to_string(last.unwrap().join("status.json")).unwrap();
