@@ -14,6 +14,14 @@ pub struct RangeSet {
     ranges: BTreeMap<Bytes, KeyRange>,
 }
 
+impl FromIterator<KeyRange> for RangeSet {
+    fn from_iter<T: IntoIterator<Item = KeyRange>>(ranges: T) -> Self {
+        let mut set = Self::default();
+        ranges.into_iter().for_each(|range| set.insert(range));
+        set
+    }
+}
+
 impl RangeSet {
     /// Adds every key of `range`.
     pub fn insert(&mut self, range: KeyRange) {

@@ -40,8 +40,8 @@ pub struct Loaded {
 pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, Damaged> {
     let body = record::open(Kind::Journal { number }, record);
     let part = body.and_then(|body| part::decode(&body));
-    let (delta, _) = part.map_err(|error| Damaged::Record(key.clone(), error))?;
-    Ok(delta.deletes)
+    let (change, _) = part.map_err(|error| Damaged::Record(key.clone(), error))?;
+    Ok(change.deletes.iter().cloned().collect())
 }
 
 /// Reads the records in the order of their keys: first the base, then the journals.
@@ -122,22 +122,22 @@ impl Loader {
             self.journal_bytes += bytes;
             Kind::Journal { number }
         };
-        let delta = record::open(kind, record).and_then(|body| part::decode(&body));
-        let (mut delta, not_carried) =
-            delta.map_err(|error| Damaged::Record(key.clone(), error))?;
+        let change = record::open(kind, record).and_then(|body| part::decode(&body));
+        let (mut change, not_carried) =
+            change.map_err(|error| Damaged::Record(key.clone(), error))?;
         if let Some(users) = not_carried {
             self.not_carried = users;
         }
         if self.only_leased {
-            let (leased, others): (Vec<_>, Vec<_>) = std::mem::take(&mut delta.puts)
-                .into_iter()
-                .partition(|(_, meta)| meta.lease != LeaseId(0));
+            let others = change
+                .puts
+                .extract_if(.., |_, row| row.meta.lease == LeaseId(0));
             // One of them may have had a lease before.
-            let gone = others.iter().map(|(key, _)| KeyRange::single(key));
-            delta.deletes.extend(gone);
-            delta.puts = leased;
+            for (key, _) in others.filter(|(key, _)| self.state.key(key).is_some()) {
+                change.deletes.insert(KeyRange::single(&key));
+            }
         }
-        self.state.apply(delta);
+        self.state.apply(&change);
         Ok(())
     }
 

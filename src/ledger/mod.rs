@@ -6,7 +6,7 @@
 //! journals: first, .., next - 1                what each batch changed, written with the batch
 //! ```
 //!
-//! Chunks and journals are records of one form, a [`Delta`]: applying all chunks and then all
+//! Chunks and journals are records of one form, a [`Change`]: applying all chunks and then all
 //! journals yields the state at the checkpoint. The checkpoint says which records count; others are
 //! left over and mean nothing.
 //!
@@ -34,7 +34,7 @@ mod whole;
 mod tests;
 
 #[cfg(doc)]
-use crate::pipeline::resolve::Delta;
+use crate::pipeline::resolve::Change;
 
 pub use load::{Damaged, Loaded, Loader, deletes_of};
 pub use record::Error as RecordError;

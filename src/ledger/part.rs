@@ -1,4 +1,4 @@
-//! A [`Delta`] as the body of a record, and back. Pure.
+//! A [`Change`] as the body of a record, and back. Pure.
 //!
 //! Secrets stay out: of a hash there is a digest under the stream's key, and of a password in the
 //! clear only a mark that changes with each change of users.
@@ -13,37 +13,38 @@ use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::ledgerpb;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
-    AlarmParts, Alarms, AuthDelta, Delta, DigestKey, FormerParts, Login, Password, Permission,
+    AlarmParts, Alarms, AuthChange, Change, DigestKey, FormerParts, Login, Password, Permission,
     Role, User,
 };
 
-/// The body of a record; the puts are ascending.
+/// The body of a record.
 pub(super) fn encode(
-    delta: &Delta,
+    change: &Change,
     not_carried: Option<&BTreeSet<String>>,
     digest_key: &DigestKey,
 ) -> Vec<u8> {
-    let puts = delta.puts.iter().map(|(key, meta)| (key.as_ref(), meta));
-    let granted = delta.granted.iter();
-    let reputs = delta.reputs.iter();
+    let puts = change
+        .puts
+        .iter()
+        .map(|(key, row)| (key.as_ref(), &row.meta));
+    let granted = change.granted();
+    let revoked = change.leases.iter().filter(|(_, ttl)| ttl.is_none());
+    let reputs = change.reputs.iter();
     ledgerpb::Part {
-        revoked: delta.revoked.iter().map(|id| id.0).collect(),
-        deletes: delta.deletes.iter().map(range_out).collect(),
+        revoked: revoked.map(|(id, _)| id.0).collect(),
+        deletes: change.deletes.iter().map(range_out).collect(),
         granted: granted
-            .map(|(id, ttl)| ledgerpb::Lease {
-                id: id.0,
-                ttl: *ttl,
-            })
+            .map(|(id, ttl)| ledgerpb::Lease { id: id.0, ttl })
             .collect(),
-        puts: (!delta.puts.is_empty()).then(|| keys::encode(puts)),
+        puts: (!change.puts.is_empty()).then(|| keys::encode(puts)),
         reputs: reputs
             .map(|(revision, key)| ledgerpb::Reput {
                 revision: revision.0,
                 key: key.clone(),
             })
             .collect(),
-        auth: delta.auth.as_ref().map(|auth| auth_out(auth, digest_key)),
-        alarms: delta.alarms.as_ref().map(alarms_out),
+        auth: change.auth.as_ref().map(|auth| auth_out(auth, digest_key)),
+        alarms: change.alarms.as_ref().map(alarms_out),
         not_carried: not_carried.map(|users| ledgerpb::NotCarried {
             users: users.iter().cloned().collect(),
         }),
@@ -51,29 +52,32 @@ pub(super) fn encode(
     .encode_to_vec()
 }
 
-/// What a body says.
-pub(super) fn decode(body: &[u8]) -> Result<(Delta, Option<BTreeSet<String>>), Error> {
+/// Parts whose bodies have at most so many bytes, as far as that is possible.
+pub(super) fn split(change: Change, bytes_max: usize, digest_key: &DigestKey) -> Vec<Change> {
+    change.split_until(&|part| encode(part, None, digest_key).len() <= bytes_max)
+}
+
+/// The change in a body, and the users whose password the standby lacks.
+pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), Error> {
     count::check(body)?;
     let part = ledgerpb::Part::decode(body).map_err(|_| Error::Malformed("no message"))?;
     if part.encoded_len() != body.len() {
         return Err(Error::Malformed("fields that this version does not know"));
     }
+    let revoked = part.revoked.into_iter().map(|id| (LeaseId(id), None));
     let granted = part.granted.into_iter();
+    let granted = granted.map(|one| (LeaseId(one.id), Some(one.ttl)));
+    let rows = keys::decode(&part.puts.unwrap_or_default())?.into_iter();
     let reputs = part.reputs.into_iter();
     let not_carried = part.not_carried;
-    let delta = Delta {
-        revoked: part.revoked.into_iter().map(LeaseId).collect(),
+    let change = Change {
         deletes: part
             .deletes
             .into_iter()
             .map(range_in)
             .collect::<Result<_, _>>()?,
-        granted: granted.map(|one| (LeaseId(one.id), one.ttl)).collect(),
-        puts: part
-            .puts
-            .map(|puts| keys::decode(&puts))
-            .transpose()?
-            .unwrap_or_default(),
+        leases: revoked.chain(granted).collect(),
+        puts: rows.map(|(key, meta)| (key, meta.into())).collect(),
         reputs: reputs
             .map(|one| (Revision(one.revision), one.key))
             .collect(),
@@ -81,7 +85,7 @@ pub(super) fn decode(body: &[u8]) -> Result<(Delta, Option<BTreeSet<String>>), E
         alarms: part.alarms.map(alarms_in).transpose()?,
     };
     Ok((
-        delta,
+        change,
         not_carried.map(|list| list.users.into_iter().collect()),
     ))
 }
@@ -97,7 +101,7 @@ fn range_in(range: ledgerpb::Range) -> Result<KeyRange, Error> {
     KeyRange::of_request(&range.key, &range.range_end).ok_or(Error::Malformed("an empty range"))
 }
 
-fn auth_out(auth: &AuthDelta, digest_key: &DigestKey) -> ledgerpb::Auth {
+fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
     let users = auth.users.iter();
     let roles = auth.roles.iter();
     ledgerpb::Auth {
@@ -182,7 +186,7 @@ fn role_out(name: &str, role: Option<&Role>) -> ledgerpb::Role {
     }
 }
 
-fn auth_in(auth: ledgerpb::Auth) -> Result<AuthDelta, Error> {
+fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, Error> {
     let mut users = BTreeMap::new();
     for user in auth.users {
         let name = user.name.clone();
@@ -196,7 +200,8 @@ fn auth_in(auth: ledgerpb::Auth) -> Result<AuthDelta, Error> {
         );
     }
     let roles = auth.roles.into_iter();
-    Ok(AuthDelta {
+    Ok(AuthChange {
+        toggles: false,
         enabled: auth.enabled,
         revision: auth.revision,
         users,

@@ -9,7 +9,7 @@ use super::part;
 use super::record::{self, Kind};
 use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{AuthDelta, Delta, PrimaryState};
+use crate::pipeline::resolve::{Change, PrimaryState};
 
 /// Leases in one chunk.
 const CHUNK_LEASES_MAX: usize = 20_000;
@@ -28,8 +28,8 @@ pub(super) struct Rebase {
     pub(super) covered: u64,
     /// The state's index at its last chunk.
     pub(super) reached: RaftIndex,
-    /// Users and roles as of the beginning, in pieces.
-    auth: VecDeque<Arc<AuthDelta>>,
+    /// Users, roles and alarms as of the beginning, in parts.
+    auth: VecDeque<Arc<Change>>,
     cursor: Cursor,
 }
 
@@ -69,26 +69,23 @@ impl Rebase {
         not_carried: &BTreeSet<String>,
         bytes_max: usize,
     ) -> Option<(u32, Bytes)> {
-        let mut delta = Delta::default();
+        let mut change = Change::default();
         match &self.cursor {
             Cursor::Beginning => {
-                delta.alarms = Some(state.alarms().clone());
-                for (revision, keys) in state.reputs() {
-                    let keys = keys.map(Bytes::copy_from_slice);
-                    delta.reputs.extend(keys.map(|key| (revision, key)));
-                }
-                self.auth = pieces(AuthDelta::all(state), state, bytes_max);
-                self.next_auth(&mut delta);
+                let all = state.without_keys_and_leases();
+                let parts = part::split(all, bytes_max, state.digest_key());
+                self.auth = parts.into_iter().map(Arc::new).collect();
+                self.next_auth(&mut change);
             }
-            Cursor::Auth => self.next_auth(&mut delta),
+            Cursor::Auth => self.next_auth(&mut change),
             Cursor::Leases(after) => {
-                let last = leases(state, *after, &mut delta);
+                let last = leases(state, *after, &mut change);
                 self.cursor = last.map_or(Cursor::Keys(Bytes::new()), |last| {
                     Cursor::Leases(Some(last))
                 });
             }
             Cursor::Keys(from) => {
-                let next = keys(state, from, bytes_max, &mut delta);
+                let next = keys(state, from, bytes_max, &mut change);
                 self.cursor = next.map_or(Cursor::End, Cursor::Keys);
             }
             Cursor::End => return None,
@@ -99,8 +96,8 @@ impl Rebase {
             number: u64::from(number),
         };
         // With the users.
-        let not_carried = delta.auth.as_ref().map(|_| not_carried);
-        let body = part::encode(&delta, not_carried, state.digest_key());
+        let not_carried = change.auth.as_ref().map(|_| not_carried);
+        let body = part::encode(&change, not_carried, state.digest_key());
         let record = record::seal(kind, &body);
         self.chunks += 1;
         self.bytes += u64::try_from(record.len()).unwrap_or(u64::MAX);
@@ -108,8 +105,8 @@ impl Rebase {
         Some((number, record))
     }
 
-    fn next_auth(&mut self, delta: &mut Delta) {
-        delta.auth = self.auth.pop_front().map(|auth| auth.as_ref().clone());
+    fn next_auth(&mut self, change: &mut Change) {
+        *change = Arc::unwrap_or_clone(self.auth.pop_front().unwrap_or_default());
         self.cursor = if self.auth.is_empty() {
             Cursor::Leases(None)
         } else {
@@ -118,47 +115,29 @@ impl Rebase {
     }
 }
 
-/// Splits users and roles so that each record stays below `bytes_max`, as far as that is possible.
-fn pieces(all: AuthDelta, state: &PrimaryState, bytes_max: usize) -> VecDeque<Arc<AuthDelta>> {
-    let mut rest = vec![all];
-    let mut pieces = VecDeque::new();
-    while let Some(auth) = rest.pop() {
-        let delta = Delta {
-            auth: Some(auth.clone()),
-            ..Delta::default()
-        };
-        let bytes = part::encode(&delta, None, state.digest_key()).len();
-        let halves = if bytes > bytes_max {
-            auth.clone().split()
-        } else {
-            None
-        };
-        match halves {
-            Some((first, second)) => rest.extend([second, first]),
-            None => pieces.push_back(Arc::new(auth)),
-        }
-    }
-    pieces
-}
-
 /// The next leases; returns the last one if more follow.
-fn leases(state: &PrimaryState, after: Option<LeaseId>, delta: &mut Delta) -> Option<LeaseId> {
+fn leases(state: &PrimaryState, after: Option<LeaseId>, change: &mut Change) -> Option<LeaseId> {
     let mut rest = state.leases_after(after);
     let taken = rest.by_ref().take(CHUNK_LEASES_MAX);
-    delta.granted = taken.map(|(id, lease)| (id, lease.ttl())).collect();
+    *change = Change::granting(taken.map(|(id, lease)| (id, lease.ttl())));
     rest.next()?;
-    delta.granted.last().map(|(id, _)| *id)
+    change.leases.last_key_value().map(|(id, _)| *id)
 }
 
 /// The next keys; returns the first one that is left.
-fn keys(state: &PrimaryState, from: &Bytes, bytes_max: usize, delta: &mut Delta) -> Option<Bytes> {
+fn keys(
+    state: &PrimaryState,
+    from: &Bytes,
+    bytes_max: usize,
+    change: &mut Change,
+) -> Option<Bytes> {
     let mut bytes = 0;
     for (key, meta) in state.keys_in(&KeyRange::from(from.clone())) {
         bytes += key.len() + ROW_BYTES;
-        if bytes > bytes_max && !delta.puts.is_empty() {
+        if bytes > bytes_max && !change.puts.is_empty() {
             return Some(Bytes::copy_from_slice(key));
         }
-        delta.puts.push((Bytes::copy_from_slice(key), *meta));
+        change.put(Bytes::copy_from_slice(key), (*meta).into());
     }
     None
 }

@@ -11,7 +11,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Place;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Delta, DigestKey, PrimaryState};
+use crate::pipeline::resolve::{Change, DigestKey, PrimaryState};
 
 /// Bytes of base that reading costs as much as one journal.
 const BYTES_PER_JOURNAL: u64 = 512;
@@ -161,23 +161,24 @@ impl Ledger {
         !self.is_told
     }
 
-    /// What to write with a batch that changes `delta`.
+    /// What to write with a batch that changes `change`.
     #[must_use]
-    pub fn record(&self, delta: &Delta, digest_key: &DigestKey) -> Record {
+    pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
-        if delta.is_empty() && self.is_told {
+        if change.is_empty() && self.is_told {
             return record;
         }
-        self.add_journal(&mut record, delta, digest_key);
+        self.add_journal(&mut record, change, digest_key);
         record
     }
 
     /// The journals of a deletion, each to be written on its own: they count from the checkpoint on
     /// that says `place`.
     #[must_use]
-    pub fn journals_ahead(&self, delta: Delta, digest_key: &DigestKey) -> Record {
+    pub fn journals_ahead(&self, change: Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
-        for part in delta.in_parts(CHUNKS_PER_JOURNAL * self.sizes.chunk_bytes) {
+        let bytes_max = CHUNKS_PER_JOURNAL * self.sizes.chunk_bytes;
+        for part in part::split(change, bytes_max, digest_key) {
             self.add_journal(&mut record, &part, digest_key);
         }
         record
@@ -194,10 +195,10 @@ impl Ledger {
         }
     }
 
-    fn add_journal(&self, record: &mut Record, delta: &Delta, digest_key: &DigestKey) {
+    fn add_journal(&self, record: &mut Record, change: &Change, digest_key: &DigestKey) {
         let number = record.place.next_journal;
         let not_carried = (!self.is_told).then_some(&self.not_carried);
-        let body = part::encode(delta, not_carried, digest_key);
+        let body = part::encode(change, not_carried, digest_key);
         let journal = record::seal(Kind::Journal { number }, &body);
         record.journal_bytes += bytes_of(&journal);
         record.place.next_journal += 1;

@@ -9,12 +9,12 @@ use super::*;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Place;
-use crate::pipeline::plan::Journal;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    AlarmParts, Alarms, AuthDelta, Delta, DigestKey, FormerParts, KeyMeta, Login, Password,
+    AlarmParts, Alarms, AuthChange, Change, DigestKey, FormerParts, KeyMeta, Login, Password,
     Permission, Position, PrimaryState, Role, Rules, Settings, User, Version,
 };
+use crate::pipeline::scope::Scope;
 use bytes::Bytes;
 
 const STREAM: &str = "s";
@@ -38,7 +38,7 @@ fn position(revision: i64) -> Position {
 
 /// One entry's worth of changes, on few keys and leases so that they meet.
 #[derive(Clone, Debug)]
-enum Change {
+enum Step {
     Put(u8, u8),
     Delete(u8, u8),
     Grant(u8),
@@ -55,7 +55,7 @@ struct World {
     revision: i64,
     durable: RaftIndex,
     /// What is resolved and not written.
-    queue: Vec<(RaftIndex, Delta)>,
+    queue: Vec<(RaftIndex, Change)>,
 }
 
 impl World {
@@ -73,11 +73,11 @@ impl World {
     }
 
     /// What the resolver would tell of a change, if it is one.
-    fn delta(&self, change: &Change) -> Option<Delta> {
-        let mut delta = Delta::default();
+    fn delta(&self, change: &Step) -> Option<Change> {
+        let mut delta = Change::default();
         let lease = |id: u8| LeaseId(i64::from(id));
         match change {
-            Change::Put(key, id) => {
+            Step::Put(key, id) => {
                 let id = if self.state.lease(lease(*id)).is_some() {
                     lease(*id)
                 } else {
@@ -90,25 +90,23 @@ impl World {
                     lease: id,
                     digest: self.state.digest_key().digest(&self.revision.to_le_bytes()),
                 };
-                delta.puts.push((name(*key), meta));
+                delta.put(name(*key), meta.into());
                 delta.reputs.push((Revision(self.revision), name(*key)));
             }
-            Change::Delete(from, to) => {
-                delta
-                    .deletes
-                    .push(KeyRange::between(name(*from), name(*to))?);
+            Step::Delete(from, to) => {
+                delta.delete(KeyRange::between(name(*from), name(*to))?);
             }
-            Change::Grant(id) => {
+            Step::Grant(id) => {
                 self.state.lease(lease(*id)).is_none().then_some(())?;
-                delta.granted.push((lease(*id), i64::from(*id) * 10));
+                delta.leases.insert(lease(*id), Some(i64::from(*id) * 10));
             }
-            Change::Revoke(id) => {
+            Step::Revoke(id) => {
                 let attached = self.state.lease(lease(*id))?.keys();
                 let attached = attached.map(Bytes::copy_from_slice);
                 delta.deletes = attached.map(|key| KeyRange::single(&key)).collect();
-                delta.revoked.push(lease(*id));
+                delta.leases.insert(lease(*id), None);
             }
-            Change::User(user, password) => {
+            Step::User(user, password) => {
                 let user_now = password.map(|password| User {
                     password: Password::Digest([password; 16]),
                     login: Login::Password,
@@ -122,7 +120,8 @@ impl World {
                     }],
                     BTreeSet::from([name(*user)]),
                 );
-                delta.auth = Some(AuthDelta {
+                delta.auth = Some(AuthChange {
+                    toggles: false,
                     enabled: user % 2 == 0,
                     revision: self.state.auth().revision() + 1,
                     users: BTreeMap::from([(format!("u{user}"), user_now)]),
@@ -133,7 +132,7 @@ impl World {
                     },
                 });
             }
-            Change::Alarm(raised) => {
+            Step::Alarm(raised) => {
                 delta.alarms = Some(Alarms::of_parts(AlarmParts {
                     raised: BTreeSet::from_iter(raised.then_some((MemberId(9), 1))),
                     online: raised.then_some([true, false, true]),
@@ -145,31 +144,31 @@ impl World {
     }
 
     /// Resolves an entry: the state is ahead of what is written.
-    fn resolve(&mut self, change: &Change) {
+    fn resolve(&mut self, change: &Step) {
         self.revision += 1;
         let Some(delta) = self.delta(change) else {
             return;
         };
-        self.state.apply(delta.clone());
+        self.state.apply(&delta);
         self.state.restore_position(position(self.revision));
         self.queue.push((self.state.position().index, delta));
     }
 
     /// Writes a batch of the first entries that wait, with a step of the ledger if there is one.
     fn write(&mut self, count: usize, with_step: bool) {
-        let mut journal = Journal::default();
+        let mut journal = Change::default();
         let mut index = self.durable;
         for (at, delta) in self.queue.drain(..count.min(self.queue.len())) {
-            journal.add(&delta);
+            journal.merge(&delta);
             index = at;
         }
         self.durable = index;
-        let delta = journal.delta();
+        let delta = journal;
         let mut record = self.ledger.record(&delta, self.state.digest_key());
         // What a record has beside its lines, and a line of each column.
         let is_weighed = delta.auth.is_none() && delta.alarms.is_none();
         let bytes: usize = record.puts.iter().map(|(_, record)| record.len()).sum();
-        let weight = journal.bytes();
+        let weight = delta.size(&Scope::all()).bytes;
         assert!(!is_weighed || bytes <= weight + 64, "{bytes} for {weight}");
         if with_step {
             self.ledger.add_step(&mut record, &self.state, index);
@@ -222,20 +221,20 @@ fn name(key: u8) -> Bytes {
     format!("/registry/{key:03}").into()
 }
 
-fn any_change() -> impl Strategy<Value = Change> {
+fn any_change() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..12_u8, 0..4_u8).prop_map(|(key, lease)| Change::Put(key, lease)),
-        2 => (0..12_u8, 0..12_u8).prop_map(|(from, to)| Change::Delete(from, to)),
-        2 => (1..4_u8).prop_map(Change::Grant),
-        2 => (1..4_u8).prop_map(Change::Revoke),
-        1 => (0..3_u8, proptest::option::of(0..9_u8)).prop_map(|(u, p)| Change::User(u, p)),
-        1 => any::<bool>().prop_map(Change::Alarm),
+        6 => (0..12_u8, 0..4_u8).prop_map(|(key, lease)| Step::Put(key, lease)),
+        2 => (0..12_u8, 0..12_u8).prop_map(|(from, to)| Step::Delete(from, to)),
+        2 => (1..4_u8).prop_map(Step::Grant),
+        2 => (1..4_u8).prop_map(Step::Revoke),
+        1 => (0..3_u8, proptest::option::of(0..9_u8)).prop_map(|(u, p)| Step::User(u, p)),
+        1 => any::<bool>().prop_map(Step::Alarm),
     ]
 }
 
 #[derive(Clone, Debug)]
 enum Act {
-    Resolve(Change),
+    Resolve(Step),
     /// How many entries, and whether a step of the ledger goes with them.
     Write(usize, bool),
     Rebase,
@@ -283,8 +282,8 @@ proptest! {
         cut in any::<bool>(),
     ) {
         let mut world = World::new();
-        let user = Change::User(0, Some(1));
-        for change in [Change::Grant(1), Change::Put(1, 1), Change::Put(2, 0), user] {
+        let user = Step::User(0, Some(1));
+        for change in [Step::Grant(1), Step::Put(1, 1), Step::Put(2, 0), user] {
             world.resolve(&change);
         }
         world.write_all();
@@ -319,9 +318,9 @@ proptest! {
         for change in &changes {
             world.resolve(change);
         }
-        let mut journal = Journal::default();
-        world.queue.iter().for_each(|(_, delta)| journal.add(delta));
-        let delta = journal.delta();
+        let mut journal = Change::default();
+        world.queue.iter().for_each(|(_, delta)| journal.merge(delta));
+        let delta = journal;
         let users = Some(BTreeSet::from(["u1".to_owned(), "u2".to_owned()]));
         let mut body = part::encode(&delta, users.as_ref(), world.state.digest_key());
         prop_assert_eq!(part::decode(&body), Ok((delta, users)));
@@ -332,7 +331,7 @@ proptest! {
             }
         }
         if let Ok((delta, _)) = part::decode(&body) {
-            world.state.apply(delta);
+            world.state.apply(&delta);
         }
     }
 }
@@ -341,7 +340,7 @@ proptest! {
 fn a_record_that_is_missing_or_another_is_named() {
     let mut world = World::new();
     for key in 0..3 {
-        world.resolve(&Change::Put(key, 0));
+        world.resolve(&Step::Put(key, 0));
         world.write_all();
     }
     let middle = reserved::ledger_journal(STREAM, 1);
@@ -371,7 +370,8 @@ fn a_hash_or_password_is_not_in_the_ledger() {
             roles: Vec::new(),
         })
     };
-    let auth = AuthDelta {
+    let auth = AuthChange {
+        toggles: false,
         enabled: true,
         revision: 5,
         users: BTreeMap::from([
@@ -387,9 +387,9 @@ fn a_hash_or_password_is_not_in_the_ledger() {
         roles: BTreeMap::new(),
         former: FormerParts::default(),
     };
-    let delta = Delta {
+    let delta = Change {
         auth: Some(auth),
-        ..Delta::default()
+        ..Change::default()
     };
     let body = part::encode(&delta, None, &settings().digest_key);
     for shown in ["hashhash", "hunter2"] {
@@ -410,12 +410,12 @@ fn a_hash_or_password_is_not_in_the_ledger() {
 #[test]
 fn a_ledger_that_is_written_at_once_loads_as_the_state() {
     let mut world = World::new();
-    world.resolve(&Change::Grant(1));
+    world.resolve(&Step::Grant(1));
     for key in 0..12 {
-        world.resolve(&Change::Put(key, key % 2));
+        world.resolve(&Step::Put(key, key % 2));
     }
-    world.resolve(&Change::User(1, Some(4)));
-    world.resolve(&Change::Alarm(true));
+    world.resolve(&Step::User(1, Some(4)));
+    world.resolve(&Step::Alarm(true));
     let (records, place) = whole(STREAM, &world.state);
     let mut loader = Loader::new(STREAM, place.clone(), settings(), world.state.position());
     for (key, record) in &records {

@@ -40,7 +40,7 @@ impl Pipeline {
         let open = self.planner.open();
         let (first, last) = open.first().zip(open.last())?;
         // Somebody waits for the beginning of a freeze, and for its end.
-        if self.writes_all || self.held.is_some() || last.frozen != self.frozen {
+        if self.writes_all || self.held().is_some() || last.frozen != self.frozen {
             return None;
         }
         if last.frozen.is_some() {
@@ -49,15 +49,16 @@ impl Pipeline {
         let Some(Alignment::Next(next)) = self.alignment else {
             return None;
         };
-        let is_small = open.len() < RIDING_MAX && self.open_bytes < RIDING_BYTES_MAX;
-        let has_keys = first.revision < last.revision || !first.changes.is_empty();
+        let is_small = open.len() < RIDING_MAX && self.resolver.open_bytes < RIDING_BYTES_MAX;
+        let has_keys = first.position.revision < last.position.revision
+            || first.change.has_writes(&self.scope);
         let time = if has_keys {
             Some(MERGING_TIME)
         } else {
-            let changes_users = open.iter().any(|unit| !unit.auth.is_empty());
+            let changes_users = open.iter().any(|update| update.change.has_users());
             changes_users.then_some(RIDING_USERS_TIME)
         };
-        (last.revision < next && is_small).then_some(time)
+        (last.position.revision < next && is_small).then_some(time)
     }
 
     /// True if an aligned standby merges revisions to catch up, or is ahead: it already has the
@@ -67,7 +68,7 @@ impl Pipeline {
             return self.alignment.is_some();
         };
         let last = self.planner.open().last();
-        last.is_some_and(|last| last.revision < next)
+        last.is_some_and(|last| last.position.revision < next)
     }
 
     /// The batch of exactly this revision, if it can be written together with the batches that
@@ -78,8 +79,8 @@ impl Pipeline {
         // The next poll fails in the same way.
         self.fill().ok()?;
         let open = self.planner.open();
-        let is_plain = open.iter().all(|unit| unit.auth.is_empty());
-        if !is_plain || open.last()?.revision != revision {
+        let is_plain = open.iter().all(|update| !update.change.has_users());
+        if !is_plain || open.last()?.position.revision != revision {
             return None;
         }
         self.take_batch()

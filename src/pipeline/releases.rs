@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::version::Version;
 use crate::pipeline::entry::Entry;
-use crate::pipeline::resolve::{LAST_KNOWN, Resolution, Rules, UnknownVersion, known_releases};
-use crate::pipeline::{CommittedEntry, Error, Pipeline, entry};
+use crate::pipeline::resolve::{
+    LAST_KNOWN, PrimaryState, Resolution, Rules, UnknownVersion, known_releases,
+};
+use crate::pipeline::{CommittedEntry, Error, Pipeline, Resolver, entry};
 
 /// What members ran, or run: everything from the lowest to the highest release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,13 +152,15 @@ impl Pipeline {
             Judge::Seen(seen) => seen,
         };
         let index = self.state.position().index;
-        let releases = self.releases.get_or_insert_with(|| {
+        let releases = self.resolver.releases.get_or_insert_with(|| {
             let span = before.unwrap_or(seen.running);
             (Releases::new(span, voters, index), None)
         });
         releases.0.answers = seen.answers;
     }
+}
 
+impl Resolver {
     /// The releases that may apply the next entry; none if only the rules are known.
     #[must_use]
     pub fn releases(&self) -> Option<Span> {
@@ -172,10 +176,14 @@ impl Pipeline {
 
     /// Resolves the next entry, with the values that were read for it; none if it will be known
     /// soon which release applied it.
-    pub(super) fn resolve(&mut self, entry: &Entry) -> Result<Option<Resolution>, Error> {
+    pub(super) fn resolve(
+        &mut self,
+        state: &mut PrimaryState,
+        entry: &Entry,
+    ) -> Result<Option<Resolution>, Error> {
         loop {
-            let is_open = self.judge(entry.index)?;
-            match self.state.resolve_with(entry, &self.values) {
+            let is_open = self.judge(state, entry.index)?;
+            match state.resolve_with(entry, &self.values) {
                 Err(error) if error.is_about_releases() => match self.look_ahead(is_open) {
                     Ahead::Settled => {}
                     Ahead::Later => return Ok(None),
@@ -195,13 +203,17 @@ impl Pipeline {
 
     /// Lets the next entry be decided as all releases do that may have applied it. True if it will
     /// be known better.
-    fn judge(&mut self, index: RaftIndex) -> Result<bool, UnknownVersion> {
+    fn judge(
+        &mut self,
+        state: &mut PrimaryState,
+        index: RaftIndex,
+    ) -> Result<bool, UnknownVersion> {
         let Some((releases, last)) = &mut self.releases else {
             return Ok(false);
         };
         let judges = releases.of(index);
         if *last != Some(judges) {
-            self.state.set_releases(&judges.versions())?;
+            state.set_releases(&judges.versions())?;
             *last = Some(judges);
         }
         Ok(judges.is_open)

@@ -4,14 +4,12 @@ use prost::Message as _;
 
 use super::aligned::{FROZEN_TIME, MERGING_TIME, RIDING_MAX, RIDING_USERS_TIME};
 use super::*;
-use crate::etcd::ids::{ClusterId, Term};
+use crate::etcd::ids::{ClusterId, RaftIndex, Term};
 use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
 use crate::etcd::schema::DEPTH_MAX;
 use crate::pipeline::entry::Committed;
-use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::{
-    AuthState, DigestKey, Position, Put, Rules, Settings, Value, Version,
-};
+use crate::pipeline::plan::{Put, Write};
+use crate::pipeline::resolve::{AuthState, DigestKey, Position, Rules, Settings, Value, Version};
 use crate::pipeline::scope;
 
 const LIMITS: Limits = Limits {
@@ -124,7 +122,11 @@ fn unknown() -> InternalRaftRequest {
 fn batch(pipeline: &mut Pipeline) -> (Vec<u64>, Vec<Write>) {
     match pipeline.poll().unwrap() {
         Polled::Batch(batch) => {
-            let indexes = batch.units().iter().map(|unit| unit.index.0).collect();
+            let indexes = batch
+                .updates()
+                .iter()
+                .map(|update| update.position.index.0)
+                .collect();
             (indexes, batch.writes().collect())
         }
         other => panic!("{other:?}"),
@@ -152,9 +154,15 @@ fn what_waits_becomes_one_batch() {
     let expected = (vec![1, 2], vec![written("a", "1"), written("b", "2")]);
     assert_eq!(batch(&mut pipeline), expected);
     assert!(is_idle(&mut pipeline));
-    assert_eq!(pipeline.resolved(), (RaftIndex(2), Revision(3)));
     assert_eq!(
-        pipeline.tallies()["put"],
+        (
+            pipeline.state().position().index,
+            pipeline.state().position().revision
+        ),
+        (RaftIndex(2), Revision(3))
+    );
+    assert_eq!(
+        pipeline.resolver.tallies["put"],
         Tally {
             with_effect: 2,
             without_effect: 0
@@ -193,7 +201,9 @@ fn an_ordering_compare_is_asked_of_the_standby_after_everything_before_it() {
             matches!(asked, Polled::Read(ref keys) if *keys == ["a"]),
             "{asked:?}"
         );
-        pipeline.provide([("a".into(), Some(Bytes::from(value)))]);
+        pipeline
+            .resolver
+            .provide([("a".into(), Some(Bytes::from(value)))]);
         let mut expected = vec![written("c", "3")];
         if outcome {
             expected.insert(0, written("b", "v"));
@@ -226,9 +236,9 @@ fn values_are_read_by_and_by() {
                         let value = value(&name);
                         (name, Some(value.into()))
                     });
-                    pipeline.provide(found);
+                    pipeline.resolver.provide(found);
                 }
-                Polled::Batch(batch) if pipeline.queued() == 0 => return (read, batch.ops()),
+                Polled::Batch(batch) if pipeline.queued() == 0 => return (read, batch.size().ops),
                 Polled::Batch(_) => {}
                 other @ (Polled::Idle | Polled::Hold(_)) => panic!("{other:?}"),
             }
@@ -248,7 +258,9 @@ fn a_standby_that_holds_something_else_is_found_out() {
     ]);
     batch(&mut pipeline);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
-    pipeline.provide([("a".into(), Some(Bytes::from("x")))]);
+    pipeline
+        .resolver
+        .provide([("a".into(), Some(Bytes::from("x")))]);
     let error = pipeline.poll().unwrap_err();
     assert!(matches!(error, Error::Resolve(_)), "{error}");
 }
@@ -303,7 +315,11 @@ fn users_come_in_batches_of_their_own_with_the_state_that_they_lead_to() {
     ]);
     let mut seen = Vec::new();
     while let Ok(Polled::Batch(batch)) = pipeline.poll() {
-        let indexes: Vec<u64> = batch.units().iter().map(|unit| unit.index.0).collect();
+        let indexes: Vec<u64> = batch
+            .updates()
+            .iter()
+            .map(|update| update.position.index.0)
+            .collect();
         let users = pipeline
             .state()
             .auth()
@@ -311,8 +327,8 @@ fn users_come_in_batches_of_their_own_with_the_state_that_they_lead_to() {
             .keys()
             .cloned()
             .collect::<String>();
-        assert!(!batch.changes_auth() || batch.ops() == 0);
-        seen.push((indexes, batch.changes_auth().then_some(users)));
+        assert!(!batch.change().has_users() || batch.size().ops == 0);
+        seen.push((indexes, batch.change().has_users().then_some(users)));
     }
     let users = |names: &str| Some(names.to_owned());
     let expected = [
@@ -342,7 +358,13 @@ fn what_is_not_in_scope_moves_the_checkpoint_and_nothing_else() {
         committed(3, put("-etcd-syncer-meta-/s/checkpoint", "1")),
     ]);
     assert_eq!(batch(&mut pipeline), (vec![1, 2, 3], vec![]));
-    assert_eq!(pipeline.resolved(), (RaftIndex(3), Revision(4)));
+    assert_eq!(
+        (
+            pipeline.state().position().index,
+            pipeline.state().position().revision
+        ),
+        (RaftIndex(3), Revision(4))
+    );
     assert_eq!(pipeline.state().keys().len(), 3, "all are known");
     pipeline.push([committed(4, put("a/1", "1")), committed(5, delete)]);
     let range = |start: &'static str, end: &'static str| {
@@ -383,7 +405,7 @@ fn a_value_is_read_under_the_name_that_it_has_on_the_standby() {
         "{asked:?}"
     );
     let found = [("copy/1".into(), Some(Bytes::from("m")))];
-    pipeline.provide(found);
+    pipeline.resolver.provide(found);
     let expected = (vec![2], vec![written("copy/2", "v")]);
     assert_eq!(batch(&mut pipeline), expected);
 }
@@ -425,7 +447,9 @@ fn what_is_in_scope_may_decide_for_all() {
             matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]),
             "{asked:?}"
         );
-        pipeline.provide([("copy/1".into(), Some(Bytes::from(value)))]);
+        pipeline
+            .resolver
+            .provide([("copy/1".into(), Some(Bytes::from(value)))]);
         if decides {
             assert_eq!(batch(&mut pipeline), (vec![3], vec![]));
         } else {
@@ -507,7 +531,7 @@ fn a_value_is_read_while_entries_wait_for_a_revision() {
         committed(3, put_if_greater("a", "k", "b")),
     ]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
-    pipeline.provide([("a".into(), Some("m".into()))]);
+    pipeline.resolver.provide([("a".into(), Some("m".into()))]);
     assert_eq!(batch(&mut pipeline).0, [2, 3]);
 }
 
@@ -517,7 +541,11 @@ fn a_backlog_of_any_length_goes_one_revision_at_a_time() {
     pipeline.push((1..=5_000).map(|index| committed(index, put(&(index % 3).to_string(), "1"))));
     for revision in (2..=5_001).map(Revision) {
         let batch = pipeline.poll_revision(revision).unwrap();
-        let made: Vec<_> = batch.units().iter().map(|unit| unit.revision).collect();
+        let made: Vec<_> = batch
+            .updates()
+            .iter()
+            .map(|update| update.position.revision)
+            .collect();
         assert_eq!(made, [revision]);
     }
     assert!(pipeline.poll_revision(Revision(5_002)).is_none());
@@ -542,8 +570,8 @@ fn a_question_is_known_by_its_member() {
     let get = |member| alarm(0, member, 0);
     pipeline.push([committed(1, get(question)), committed(2, get(MemberId(7)))]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Hold(None))));
-    assert_eq!(pipeline.take_questions(), [question]);
-    assert_eq!(pipeline.take_questions(), []);
+    assert_eq!(std::mem::take(&mut pipeline.resolver.questions), [question]);
+    assert_eq!(std::mem::take(&mut pipeline.resolver.questions), []);
 }
 
 /// The state has taken it in, and the standby will not.
@@ -551,10 +579,8 @@ fn a_question_is_known_by_its_member() {
 fn what_is_beyond_the_limit_is_said_before_the_last_batch_is_written() {
     let mut pipeline = pipeline(HistoryPolicy::Keep);
     pipeline.set_until(Some(Revision(2)));
-    assert!(!pipeline.is_beyond());
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
     assert_eq!(batch(&mut pipeline).0, [1]);
-    assert!(pipeline.is_beyond());
     assert!(matches!(pipeline.poll(), Err(Error::Beyond { .. })));
 }
 
@@ -573,7 +599,10 @@ fn alarm(action: i32, member: MemberId, kind: i32) -> InternalRaftRequest {
 /// The last entry of the next batch, and who froze the primary by then.
 fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
     match pipeline.poll().unwrap() {
-        Polled::Batch(batch) => batch.units().last().map(|unit| (unit.index.0, unit.frozen)),
+        Polled::Batch(batch) => batch
+            .updates()
+            .last()
+            .map(|update| (update.position.index.0, update.frozen)),
         Polled::Read(_) | Polled::Idle | Polled::Hold(_) => None,
     }
 }
@@ -705,7 +734,11 @@ fn users_of_a_frozen_primary_wait_for_the_end_of_the_freeze() {
     let mut pipeline = secured(Version::new(3, 5, 33));
     assert_eq!(next(&mut pipeline), Some((7, Some(ours))));
     assert!(is_idle(&mut pipeline));
-    assert_eq!(pipeline.thaw, (ours, RaftIndex(9)), "not looked at again");
+    assert_eq!(
+        pipeline.resolver.thaw,
+        (ours, RaftIndex(9)),
+        "not looked at again"
+    );
     pipeline.push([committed(10, alarm(CLEAR, ours, 2))]);
     assert_eq!(next(&mut pipeline), Some((10, None)));
     assert_eq!(users(&pipeline), 2);

@@ -10,12 +10,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::commit::Part;
 use super::standby::{KeyValue, Standby};
 use super::{Replica, WriteError};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::Alignment;
-use crate::pipeline::resolve::Delta;
+use crate::pipeline::plan::Batch;
+use crate::pipeline::resolve::{Change, Row};
 
 /// Which revisions a standby gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,12 +85,12 @@ impl<S: Standby> Replica<S> {
 
     /// Notes the keys with a lease that this revision of the standby created, and another one of
     /// the primary. The checkpoint is still the one before.
-    pub(super) fn note_strayed(&mut self, delta: &Delta, at: i64) {
+    pub(super) fn note_strayed(&mut self, change: &Change, at: i64) {
         if !self.checkpoint.aligned {
             return;
         }
         let (scope, before) = (&self.options.scope, self.checkpoint.revision);
-        let strayed = delta.puts.iter().filter(|(key, meta)| {
+        let strayed = change.puts.iter().filter(|(key, Row { meta, .. })| {
             let is_new = meta.created > before && meta.created.0 != at;
             is_new && meta.lease != LeaseId(0) && scope.contains(key)
         });
@@ -116,9 +116,9 @@ impl<S: Standby> Replica<S> {
             })
     }
 
-    /// Makes the revisions that are missing for this part to get its own, if it needs that.
-    pub(super) async fn pad_before(&mut self, part: &impl Part) -> Result<(), WriteError> {
-        let needed = part.needs_revision().filter(|_| self.checkpoint.aligned);
+    /// Makes the revisions that are missing for this batch to get its own, if it needs that.
+    pub(super) async fn pad_before(&mut self, batch: &Batch) -> Result<(), WriteError> {
+        let needed = batch.needs_revision().filter(|_| self.checkpoint.aligned);
         match needed.map(|revision| revision.0 - 1) {
             Some(to) if to - self.at <= PADDED_FOR_LEASE_MAX => self.pad(to).await,
             Some(_) | None => Ok(()),

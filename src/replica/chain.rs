@@ -13,10 +13,9 @@
 //! checkpoint's value, which names the process and the batch. Its mod revision would not do: a
 //! write of another process could give it the number that a link waits for.
 
-use super::commit::{Advance, Part};
-use super::standby::{Failure, Link, Standby, request};
+use super::standby::{Failure, Leases, Link, Standby, request};
 use super::{Replica, WriteError, Written};
-use crate::pipeline::plan::{Nested, Write};
+use crate::pipeline::plan::{Batch, Nested, Write};
 use crate::pipeline::resolve::Value;
 
 /// Revisions in a chain. The standby's work grows with the square of it.
@@ -25,39 +24,38 @@ pub(super) const LINKS_MAX: usize = 8;
 /// 100,000 in memory.
 pub(super) const BYTES_MAX: usize = 12 << 10;
 
-impl<S: Standby> Replica<S> {
-    /// Writes as many parts as make a chain, the last one first, and removes them. None if the
-    /// next part has to go alone.
-    pub(super) async fn commit_chain<P: Part>(
+impl<S: Standby + Leases> Replica<S> {
+    /// Writes as many batches as make a chain, the last one first, and removes them. None if the
+    /// next batch has to go alone.
+    pub(super) async fn commit_chain(
         &mut self,
-        parts: &mut Vec<P>,
+        batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {
         let folds = self.is_streaming() && (self.ledger.has_step() || self.ledger.is_overgrown());
-        if parts.len() < 2 || self.owed() != Some(0) || folds {
+        if batches.len() < 2 || self.owed() != Some(0) || folds {
             return Ok(None);
         }
         let (mut ledger, mut at) = (self.ledger.clone(), self.at);
-        let (mut links, mut steps) = (Vec::new(), Vec::<Advance>::new());
+        let (mut links, mut checkpoints) = (Vec::new(), Vec::new());
         let (mut ops, mut bytes) = (0, 0);
-        for part in parts.iter().rev().take(LINKS_MAX) {
-            let before = steps
-                .last()
-                .map_or(&self.checkpoint, |step| &step.checkpoint);
-            // A part that is too large is dealt with when it goes alone.
-            let Ok((link, record, step)) = self.prepare(part, (before, &ledger, at), false) else {
+        for batch in batches.iter().rev().take(LINKS_MAX) {
+            let before = checkpoints.last().unwrap_or(&self.checkpoint);
+            // A batch that is too large is dealt with when it goes alone.
+            let Ok((link, record, checkpoint)) = self.prepare(batch, (before, &ledger, at), false)
+            else {
                 break;
             };
             // The lists of all levels count together against `--max-txn-ops`.
             ops += link.writes.len() + 1;
             bytes += request::link_bytes(&link);
             let fits = ops <= self.txn_ops_max && bytes <= self.chain_bytes_max;
-            if !fits || !is_plain(&link) || step.checkpoint.revision.0 != at + 1 {
+            if !fits || !is_plain(&link) || checkpoint.revision.0 != at + 1 {
                 break;
             }
             at += 1;
             ledger.recorded(record);
             links.push(link);
-            steps.push(step);
+            checkpoints.push(checkpoint);
         }
         if links.len() < 2 {
             return Ok(None);
@@ -71,12 +69,12 @@ impl<S: Standby> Replica<S> {
             written => written?,
         };
         self.ledger = ledger;
-        parts.truncate(parts.len() - steps.len());
+        let done = batches.split_off(batches.len() - checkpoints.len());
         // Revisions of other writers count as if they had come first: no link was later than that.
         let foreign = written.revision - at;
-        for step in steps {
-            let at = step.checkpoint.revision.0 + foreign;
-            self.advance(step, at);
+        for (batch, checkpoint) in done.iter().rev().zip(checkpoints) {
+            let at = checkpoint.revision.0 + foreign;
+            self.advance(batch, checkpoint, at);
         }
         Ok(Some(written))
     }

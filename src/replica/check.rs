@@ -11,16 +11,14 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
-use super::commit::{self, Writes};
+use super::commit;
 use super::compare::{Difference, Found, differences};
-use super::standby::{Auth, Pages, Standby};
+use super::standby::{Auth, Leases, Pages, Standby};
 use super::{Replica, WriteError};
 use crate::client::Members;
-use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Put, Value};
 
 /// Time between two pages: so the standby reads some 10 MB a second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
@@ -95,7 +93,7 @@ impl Checks {
     }
 }
 
-impl<S: Standby> Replica<S> {
+impl<S: Standby + Leases> Replica<S> {
     /// Looks at the next page, if it is time and everything that was resolved is written.
     pub(super) async fn check_some(
         &mut self,
@@ -144,7 +142,7 @@ impl<S: Standby> Replica<S> {
         if self.state().auth().is_used() {
             self.reconcile().await?;
             if self.ledger.has_news() {
-                self.commit(Writes::new(Vec::new())).await?;
+                self.repair(Vec::new()).await?;
             }
         }
         for _ in 0..PASSES_MAX {
@@ -223,7 +221,7 @@ impl<S: Standby> Replica<S> {
         checks.asked = None;
         let key = reserved::repair_key(&self.options.stream);
         let done = vec![Write::Delete(KeyRange::single(&key))];
-        self.commit(Writes::new(done)).await.map(drop)
+        self.repair(done).await
     }
 
     /// What differs in the next page, or in as much of it as is mended at once.
@@ -307,66 +305,13 @@ impl<S: Standby> Replica<S> {
                     value.filter(|value| digest_key.digest(value) == meta.digest)
                 }
             };
-            writes.extend(value.map(|value| {
-                Write::Put(Put {
-                    key: difference.name,
-                    value: Value::Given(value),
-                    lease: LeaseId(0),
-                })
-            }));
+            writes.extend(value.map(|value| Write::put(difference.name, value)));
         }
         self.checks.found.differed += count;
         self.checks.found.left += count - writes.len();
-        let most = self.options.batch_bytes_max;
-        for part in parts(writes, most) {
-            self.commit(Writes::new(part)).await?;
+        if !writes.is_empty() {
+            self.repair(writes).await?;
         }
         Ok(())
-    }
-}
-
-/// Writes in transactions of about so many bytes.
-fn parts(writes: Vec<Write>, bytes_max: usize) -> Vec<Vec<Write>> {
-    let mut parts: Vec<Vec<Write>> = Vec::new();
-    let mut bytes = 0;
-    for write in writes {
-        let more = match &write {
-            Write::Put(Put {
-                value: Value::Given(value),
-                ..
-            }) => value.len(),
-            Write::Put(_) | Write::Delete(_) => 0,
-        };
-        bytes += more;
-        match parts.last_mut() {
-            Some(part) if bytes <= bytes_max => part.push(write),
-            Some(_) | None => {
-                bytes = more;
-                parts.push(vec![write]);
-            }
-        }
-    }
-    parts
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-
-    #[test]
-    fn large_values_are_mended_one_after_the_other() {
-        let put = |bytes: usize| {
-            Write::Put(Put {
-                key: Bytes::from_static(b"k"),
-                value: Value::Given(vec![0; bytes].into()),
-                lease: LeaseId(0),
-            })
-        };
-        let writes = [4, 5, 3, 20, 1].map(put).to_vec();
-        let lengths: Vec<_> = parts(writes, 10).iter().map(Vec::len).collect();
-        assert_eq!(lengths, [2, 1, 1, 1]);
-        assert!(parts(Vec::new(), 10).is_empty());
     }
 }

@@ -1,6 +1,8 @@
 //! What differs between a part of the standby and what the ledger knows of it. Pure.
 
 use bytes::Bytes;
+use itertools::EitherOrBoth::{Both, Left, Right};
+use itertools::Itertools as _;
 
 use super::standby::KeyValue;
 use crate::etcd::ids::LeaseId;
@@ -35,40 +37,29 @@ pub fn differences(
     seen: &KeyRange,
     page: Vec<KeyValue>,
 ) -> Vec<Difference> {
-    let mut known = known(scope, state, seen).peekable();
-    let mut found = page.into_iter().peekable();
-    let mut differences = Vec::new();
-    loop {
-        let is_expected = match (known.peek(), found.peek()) {
-            (None, None) => return differences,
-            (Some((name, _, _)), Some(there)) => *name <= there.key,
-            (expected, _) => expected.is_some(),
-        };
-        if !is_expected {
-            differences.extend(found.next().map(|there| Difference {
-                name: there.key,
-                expected: None,
-                found: Found::OtherValue,
-            }));
-            continue;
-        }
-        let Some((name, key, meta)) = known.next() else {
-            return differences;
-        };
-        let found = match found.next_if(|there| there.key == name) {
-            None => Found::Nothing,
-            Some(there) if state.digest_key().digest(&there.value) != meta.digest => {
-                Found::OtherValue
+    let pairs =
+        known(scope, state, seen).merge_join_by(page, |(name, ..), there| name.cmp(&there.key));
+    let differences = pairs.filter_map(|pair| {
+        let (name, expected, found) = match pair {
+            Left((name, key, meta)) => (name, Some((key, meta)), Found::Nothing),
+            Right(there) => (there.key, None, Found::OtherValue),
+            Both((name, key, meta), there)
+                if state.digest_key().digest(&there.value) != meta.digest =>
+            {
+                (name, Some((key, meta)), Found::OtherValue)
             }
-            Some(there) if there.lease != LeaseId(0) => Found::Leased(there.value),
-            Some(_) => continue,
+            Both((name, key, meta), there) if there.lease != LeaseId(0) => {
+                (name, Some((key, meta)), Found::Leased(there.value))
+            }
+            Both(..) => return None,
         };
-        differences.push(Difference {
+        Some(Difference {
             name,
-            expected: Some((key, meta)),
+            expected,
             found,
-        });
-    }
+        })
+    });
+    differences.collect()
 }
 
 /// The keys that the standby should have in a range: its names, the primary's, and what is known of

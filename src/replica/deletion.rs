@@ -16,27 +16,21 @@
 use bytes::Bytes;
 
 use super::commit::{self, now};
-use super::standby::{Auth, Failure, Leases, Standby};
+use super::leased::Attaching;
+use super::standby::{Failure, Leases, Standby};
 use super::writer::{self, LeaseCall, Writer, Written};
 use super::{Options, Replica};
-use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
 use crate::ledger::deletes_of;
-use crate::pipeline::plan::{Batch, Write, list_max, nest, on_standby};
+use crate::pipeline::plan::{Batch, Origin, Write, list_max, nest};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Changes, Put, Value};
 
 /// In seconds; etcd takes up to 285 years.
 const TTL: i64 = 1_000_000_000;
 /// Keys that are looked up at once.
 const KEYS_AT_ONCE: usize = 10_000;
-
-/// Bytes of the puts in one transaction: some thousand keys.
-const ATTACHED_BYTES_MAX: usize = 768 << 10;
-/// What a put takes beside its key.
-const PUT_BYTES: usize = 40;
 
 /// A deletion on its way.
 pub(super) struct Deleting<'a, S> {
@@ -71,26 +65,10 @@ impl<S: Standby + Leases> Deleting<'_, S> {
             return self.note(Vec::new()).await.map(drop);
         };
         self.writer.call(lease, LeaseCall::Grant(TTL)).await?;
-        let mut parts = vec![doomed.as_slice()];
-        while let Some(part) = parts.pop() {
-            let halves = part.split_at(part.len() / 2);
-            let bytes: usize = part.iter().map(|key| PUT_BYTES + key.len()).sum();
-            if part.len() > 1 && bytes > ATTACHED_BYTES_MAX {
-                parts.extend([halves.1, halves.0]);
-                continue;
-            }
-            match self
-                .note(part.iter().map(|key| kept(key, lease)).collect())
-                .await
-            {
-                Ok(_) => {}
-                Err(writer::Error::Refused(
-                    Failure::Diverged(_) | Failure::TooLarge(_) | Failure::TooManyOps(_),
-                )) if part.len() > 1 => parts.extend([halves.1, halves.0]),
-                // It is gone already.
-                Err(writer::Error::Refused(Failure::Diverged(_))) => {}
-                Err(error) => return Err(error),
-            }
+        // A key that is gone already needs no deleting.
+        let mut attaching = Attaching::new(doomed.into_iter().map(|key| (key, lease)).collect());
+        while let Some(puts) = attaching.next_puts() {
+            attaching.settle(self.note(puts).await.map(drop))?;
         }
         if let Some(deletion) = &mut self.checkpoint.deletion {
             deletion.is_attached = true;
@@ -112,21 +90,18 @@ impl<S: Standby + Leases> Deleting<'_, S> {
                 }
             }
         }
-        let changes = Changes {
-            puts: Vec::new(),
-            deletes,
-        };
-        let ranges = on_standby(changes, &self.options.scope).deletes;
+        let (deletes, scope) = (deletes.iter(), &self.options.scope);
+        let ranges = deletes
+            .flat_map(|range| scope.ranges_to_standby(range))
+            .collect();
         self.keys_in(&ranges).await.map(Some)
     }
 
-    /// The keys in these ranges, which are ascending. What lies between them is read, too, but for
+    /// The keys in these ranges. Keys between them are read, too, but for
     /// long stretches.
-    async fn keys_in(&mut self, ranges: &[KeyRange]) -> Result<Vec<Bytes>, writer::Error> {
-        let mut wanted = RangeSet::default();
-        ranges.iter().for_each(|range| wanted.insert(range.clone()));
+    async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, writer::Error> {
         let mut keys = Vec::new();
-        let mut next = ranges.first().map(|range| range.start().clone());
+        let mut next = ranges.iter().next().map(|range| range.start().clone());
         while let Some(start) = next {
             let page = KeyRange::from(start);
             let page = self.writer.revisions(&page, KEYS_AT_ONCE).await?;
@@ -135,7 +110,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
                 rest.map(|range| range.start().clone())
             });
             let found = page.into_iter().map(|(key, _)| key);
-            keys.extend(found.filter(|key| wanted.contains(key)));
+            keys.extend(found.filter(|key| ranges.contains(key)));
         }
         Ok(keys)
     }
@@ -156,52 +131,32 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     }
 }
 
-/// Attaches a key to a lease, with the value that it has.
-fn kept(key: &Bytes, lease: LeaseId) -> Write {
-    Write::Put(Put {
-        key: key.clone(),
-        value: Value::Kept,
-        lease,
-    })
-}
-
-impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Writes batches, as [`Self::commit_all`] does any parts. An entry that is too large for one
-    /// transaction, and that only deletes, goes another way.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe: dropped half-way, the replica cannot be used any more.
-    pub(super) async fn commit_batches(
+impl<S: Standby + Leases> Replica<S> {
+    /// Writes an entry whose size the standby has `refused`, if the entry only deletes.
+    pub(super) async fn delete_by_lease(
         &mut self,
-        mut parts: Vec<Batch>,
+        batch: &Batch,
+        refused: Failure,
     ) -> Result<Written, commit::Error> {
-        parts.reverse();
-        let mut all = Written::default();
-        while let Some(failure) = self.commit_parts(&mut parts, &mut all).await? {
-            let entry = parts.pop().filter(Batch::only_deletes);
-            let Some(entry) = entry else {
-                return Err(commit::Error::TooLarge(failure));
-            };
-            all.add(self.delete_by_lease(&entry).await?);
-        }
-        Ok(all)
-    }
-
-    async fn delete_by_lease(&mut self, entry: &Batch) -> Result<Written, commit::Error> {
-        let mut checkpoint = self.checkpoint.clone();
-        let Some(unit) = entry.units().last() else {
-            return Ok(Written::default());
+        let (change, scope) = (batch.change(), &self.options.scope);
+        let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
+        let entry = batch.updates().last().filter(|_| only_deletes);
+        let Some((Origin::Entry(term, fingerprint), position)) =
+            entry.map(|entry| (entry.origin, entry.position))
+        else {
+            return Err(commit::Error::TooLarge(refused));
         };
         let digest_key = self.pipeline.state().digest_key();
-        let mut record = self.ledger.journals_ahead(entry.delta(), digest_key);
-        checkpoint.releases = entry.releases.or(checkpoint.releases);
+        let mut record = self.ledger.journals_ahead(change.clone(), digest_key);
+        let mut checkpoint = self.checkpoint.clone();
+        checkpoint.releases = batch.releases.or(checkpoint.releases);
         let deletion = Deletion {
-            lease: Deletion::lease_of(unit.index, checkpoint.writer),
+            lease: Deletion::lease_of(position.index, checkpoint.writer),
             is_attached: false,
-            index: unit.index,
-            term: unit.term,
-            fingerprint: unit.fingerprint,
-            revision: unit.revision,
+            index: position.index,
+            term,
+            fingerprint,
+            revision: position.revision,
             next_journal: record.place.next_journal,
         };
         let mut deleting = Deleting {
@@ -216,17 +171,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             if journals.peek().is_none() {
                 deleting.checkpoint.deletion = Some(deletion.clone());
             }
-            let put = Write::Put(Put {
-                key,
-                value: Value::Given(journal),
-                lease: LeaseId(0),
-            });
-            deleting.note(vec![put]).await?;
+            deleting.note(vec![Write::put(key, journal)]).await?;
         }
         let written = deleting.finish().await?;
         let checkpoint = deleting.checkpoint;
-        if checkpoint.index != unit.index {
-            return Err(commit::Error::Unfinished(unit.index));
+        if checkpoint.index != position.index {
+            return Err(commit::Error::Unfinished(position.index));
         }
         self.ledger.recorded(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);

@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::commit::{self, Writes};
-use super::standby::{Failure, Pages, Standby};
+use super::commit;
+use super::standby::{Failure, Leases, Pages, Standby};
 use super::{Replica, writer};
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::{Lease, Put, Value};
+use crate::pipeline::resolve::Lease;
 
 /// Keys detached in one transaction.
 const KEYS_MAX: usize = 100;
 
-impl<S: Standby> Replica<S> {
+impl<S: Standby + Leases> Replica<S> {
     /// Takes every key off its lease, with the value that it has. The leases are left to run out.
     /// If one ended before, with keys that the ledger knows, a snapshot must bring them back.
     ///
@@ -47,14 +47,11 @@ impl<S: Standby> Replica<S> {
                 }
             }
         }
-        let is_whole = missing.is_empty();
-        let last = Writes::new(Vec::new()).and(move |checkpoint| {
-            checkpoint.detaching = None;
-            if !is_whole {
-                checkpoint.phase = Phase::BY_CONTENT;
-            }
-        });
-        self.commit(last).await?;
+        self.checkpoint.detaching = None;
+        if !missing.is_empty() {
+            self.checkpoint.phase = Phase::BY_CONTENT;
+        }
+        self.repair(Vec::new()).await?;
         tracing::info!(
             keys = count,
             "took the keys of an older version off their leases"
@@ -74,15 +71,11 @@ impl<S: Standby> Replica<S> {
         keys: &[Bytes],
         missing: &mut BTreeSet<Bytes>,
     ) -> Result<(), commit::Error> {
-        let puts = keys.iter().map(|key| {
-            Write::Put(Put {
-                key: key.clone(),
-                value: Value::Kept,
-                lease: LeaseId(0),
-            })
-        });
-        match self.commit(Writes::new(puts.collect())).await {
-            Ok(_) => Ok(()),
+        let puts = keys
+            .iter()
+            .map(|key| Write::attach(key.clone(), LeaseId(0)));
+        match self.repair(puts.collect()).await {
+            Ok(()) => Ok(()),
             // One ran out since it was read.
             Err(commit::Error::Standby(writer::Error::Refused(Failure::Diverged(_)))) => {
                 missing.extend(keys.iter().cloned());

@@ -1,48 +1,25 @@
 //! Whether a transaction keeps an aligned standby's history equal to the primary's. Pure.
 
-use crate::etcd::ids::Revision;
-use crate::pipeline::plan::Write;
+use crate::pipeline::plan::{Batch, Origin, Update, Write};
 use crate::pipeline::reserved;
+use crate::pipeline::scope::Scope;
 
-/// The events that a watch of the stream's scope gets from one transaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Events {
-    /// None, and it got none from the primary either.
-    #[default]
-    None,
-    /// Exactly those of this revision of the primary.
-    Of(Revision),
-    /// Those of several revisions, a part of one, or events that the primary never had.
-    Mixed,
+/// True if a watch of the scope gets no events from the batch, or exactly those that the primary had
+/// in revision `at`.
+pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
+    let fits = |update: &Update| {
+        let is_part = matches!(update.origin, Origin::Difference | Origin::Correction);
+        let is_due = !is_part && update.position.revision.0 == at;
+        !update.is_merged && (is_due || !update.change.has_writes(scope))
+    };
+    batch.updates().iter().all(fits) && !batch.repairs.iter().any(is_seen)
 }
 
-impl Events {
-    /// Both in one transaction.
-    #[must_use]
-    pub(super) fn and(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::None, one) | (one, Self::None) => one,
-            _ => Self::Mixed,
-        }
-    }
-
-    /// With these writes. Those that stand for no revision, such as repairs, still make events.
-    pub(super) fn of(self, writes: &[Write]) -> Self {
-        let is_seen = |write: &Write| {
-            let key = match write {
-                Write::Put(put) => &put.key,
-                Write::Delete(range) => range.start(),
-            };
-            !key.starts_with(reserved::PREFIX.as_bytes())
-        };
-        if self == Self::None && writes.iter().any(is_seen) {
-            return Self::Mixed;
-        }
-        self
-    }
-
-    /// True if the history stays exact when they happen in the standby's revision `at`.
-    pub(super) fn fit(self, at: i64) -> bool {
-        self == Self::None || self == Self::Of(Revision(at))
-    }
+/// False for a write to our own keys, which no client watches.
+pub(super) fn is_seen(write: &Write) -> bool {
+    let key = match write {
+        Write::Put(put) => &put.key,
+        Write::Delete(range) => range.start(),
+    };
+    !key.starts_with(reserved::PREFIX.as_bytes())
 }

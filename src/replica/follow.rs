@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::chain::LINKS_MAX;
-use super::commit::{self, Writes};
+use super::commit;
 use super::proof::History;
 use super::standby::{Auth, Failure, Leases, Standby};
 use super::view::BatchView;
@@ -25,16 +25,16 @@ use super::{Replica, writer};
 use crate::client::Members;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
-use crate::pipeline::plan::{Batch, Unit};
+use crate::pipeline::plan::{Batch, Update};
 use crate::pipeline::resolve::UnknownVersion;
-use crate::pipeline::{self, Alignment, CommittedEntry, Judge, Polled};
+use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
 
 /// What a replica follows.
 #[derive(Debug)]
-pub struct Input {
+pub struct Input<T = CommittedEntry> {
     /// Not bounded in number: entries count against the learner's limit in bytes until they are
     /// durable.
-    pub entries: mpsc::UnboundedReceiver<Vec<CommittedEntry>>,
+    pub entries: mpsc::UnboundedReceiver<Vec<T>>,
     /// What the standby holds.
     pub durable: watch::Sender<RaftIndex>,
     /// The primary's client URLs, if they are known, for values that somebody else has changed.
@@ -125,7 +125,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe; use `stop`, which lets the batch in flight finish.
-    pub async fn follow(&mut self, mut input: Input, stop: &CancellationToken) -> End {
+    pub async fn follow(&mut self, mut input: Input<impl Feed>, stop: &CancellationToken) -> End {
         input.judge.mark_changed();
         self.show();
         let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
@@ -147,7 +147,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     async fn turn(
         &mut self,
-        input: &mut Input,
+        input: &mut Input<impl Feed>,
         due: &mut Due,
         stop: &CancellationToken,
     ) -> Result<(), End> {
@@ -238,7 +238,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Takes in what is new about how the primary applies entries.
-    fn take_judge(&mut self, input: &mut Input) -> Result<(), UnknownVersion> {
+    fn take_judge(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
         if input.judge.has_changed().unwrap_or(false) {
             let judge = input.judge.borrow_and_update().clone()?;
             let (before, voters) = (self.checkpoint.releases, &self.checkpoint.voters);
@@ -250,7 +250,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Waits until there is something to do.
     async fn wait(
         &mut self,
-        input: &mut Input,
+        input: &mut Input<impl Feed>,
         due: &Due,
         stop: &CancellationToken,
     ) -> Result<(), End> {
@@ -278,13 +278,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn write_held(&mut self, stop: &CancellationToken) -> Result<(), End> {
         // What changed nothing comes again with the log, and is not worth a revision that the
         // primary does not have.
-        let is_worth = |unit: &Unit| !self.checkpoint.aligned || !unit.is_void();
+        let is_worth = |update: &Update| !self.checkpoint.aligned || !update.change.is_empty();
         if !self.pipeline.open().iter().any(is_worth) {
             return Ok(());
         }
         self.pipeline.write_all();
         match self.pipeline.poll()? {
-            Polled::Batch(batch) if !batch.changes_auth() => self.write(vec![*batch], stop).await,
+            Polled::Batch(batch) if !batch.change().has_users() => {
+                self.write(vec![*batch], stop).await
+            }
             // Users would have to come first: that is for the next process.
             Polled::Batch(_) | Polled::Read(_) | Polled::Hold(_) | Polled::Idle => Ok(()),
         }
@@ -301,7 +303,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             };
             values.push((key, value));
         }
-        self.pipeline.provide(values);
+        self.pipeline.resolver.provide(values);
         Ok(())
     }
 
@@ -323,10 +325,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         alignment: Option<Alignment>,
         stop: &CancellationToken,
     ) -> Result<(), End> {
-        if batch.changes_auth() {
+        if batch.change().has_users() {
             self.bring_auth(stop).await?;
         }
-        let made = batch.units().last().map(|unit| unit.revision);
+        let made = batch.revision();
         let Some(made) = made.filter(|made| alignment == Some(Alignment::Next(*made))) else {
             return self.write(vec![batch], stop).await;
         };
@@ -334,7 +336,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let later = (made.0 + 1..).take(LINKS_MAX - 1).map(Revision);
         let mut batches = vec![batch];
         batches.extend(later.map_while(|revision| self.pipeline.poll_revision(revision)));
-        let entries = batches.iter().map(|batch| batch.units().len()).sum();
+        let entries = batches.iter().map(|batch| batch.updates().len()).sum();
         self.write(batches, stop).await?;
         self.backlog
             .note(entries, started.elapsed(), self.pipeline.queued());
@@ -350,27 +352,23 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     async fn write(&mut self, batches: Vec<Batch>, stop: &CancellationToken) -> Result<(), End> {
         let figures = batches.iter().map(|batch| BatchView {
-            entries: batch.units().len(),
-            ops: batch.ops(),
-            bytes: batch.bytes(),
+            entries: batch.updates().len(),
+            ops: batch.size().ops,
+            bytes: batch.size().bytes,
             took: Duration::ZERO,
         });
         let mut figures: Vec<_> = figures.collect();
-        let units = || batches.iter().flat_map(Batch::units);
-        let made: Vec<_> = units().map(|unit| (unit.index, unit.revision)).collect();
-        let granted = units().flat_map(|unit| &unit.delta.granted);
-        self.doubts.add(granted.copied());
+        let updates = || batches.iter().flat_map(Batch::updates);
+        let made: Vec<_> = updates().map(|update| update.position).collect();
+        let granted = updates().flat_map(|update| update.change.granted());
+        self.doubts.add(granted);
         let started = Instant::now();
-        let written = tokio::select! {
-            written = self.commit_batches(batches) => written,
-            () = out_of_patience(stop) => return Err(End::StoppedInFlight),
-        };
-        let written = written.map_err(|error| self.end_of(error))?;
+        let written = self.unless_stuck(batches, stop).await?;
         let took = started.elapsed();
         figures.iter_mut().for_each(|batch| batch.took = took);
         self.shown.history.send_modify(|history| {
-            for (index, revision) in made {
-                history.push(index, revision);
+            for position in made {
+                history.push(position.index, position.revision);
             }
         });
         self.show_written(&figures, written);
@@ -378,14 +376,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Writes a part; a process that was told to stop does not wait for ever.
-    pub(super) async fn unless_stuck<P: commit::Part>(
+    /// A process that was told to stop does not wait for ever.
+    pub(super) async fn unless_stuck(
         &mut self,
-        part: P,
+        batches: Vec<Batch>,
         stop: &CancellationToken,
     ) -> Result<writer::Written, End> {
         let written = tokio::select! {
-            written = self.commit(part) => written,
+            written = self.commit(batches) => written,
             () = out_of_patience(stop) => return Err(End::StoppedInFlight),
         };
         written.map_err(|error| self.end_of(error))
@@ -431,13 +429,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Notes in the ledger whose password the standby lacks, if that changed without a batch.
     async fn note_not_carried(&mut self, stop: &CancellationToken) -> Result<(), End> {
         if self.ledger.has_news() {
-            self.unless_stuck(Writes::new(Vec::new()), stop).await?;
+            self.unless_stuck(vec![self.batch(None)], stop).await?;
         }
         Ok(())
     }
 
     /// Carries a compaction of the primary over. One that fails is tried again with the next batch.
-    async fn compact(&mut self) {
+    pub(super) async fn compact(&mut self) {
         let to = self.checkpoint.compact_revision;
         if let Some(revision) = self.writer.written_at() {
             self.milestones.note(self.checkpoint.revision, revision);

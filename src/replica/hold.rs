@@ -19,20 +19,23 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Says that nothing is missing but such entries, to all who want to know.
     pub(super) async fn cover(&mut self) {
         let open = self.pipeline.open();
-        let covered = open.last().map(|unit| unit.index).unwrap_or_default();
+        let covered = open
+            .last()
+            .map(|update| update.position.index)
+            .unwrap_or_default();
         if self.shown.covered.send_if_modified(|known| {
             let is_news = *known != covered;
             *known = covered;
             is_news
         }) {
             self.shown.history.send_modify(|history| {
-                for unit in open {
-                    history.push(unit.index, unit.revision);
+                for update in open {
+                    history.push(update.position.index, update.position.revision);
                 }
             });
             self.show();
         }
-        for question in self.pipeline.take_questions() {
+        for question in std::mem::take(&mut self.pipeline.resolver.questions) {
             self.answer(question).await;
         }
     }
@@ -54,7 +57,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Tells which members are to be asked what they run.
     pub(super) fn show_unknown(&self) {
-        let unknown = self.pipeline.unknown_members();
+        let unknown = self.pipeline.resolver.unknown_members();
         self.shown.unknown.send_if_modified(|known| {
             let is_news = *known != unknown;
             *known = unknown;

@@ -1,5 +1,5 @@
 //! Attaches keys to leases, or takes them off, with the values that they have: as many in one
-//! transaction as a request can hold. IO, by whoever writes the transactions.
+//! transaction as a request can hold. Pure.
 
 use bytes::Bytes;
 
@@ -7,7 +7,6 @@ use super::standby::Failure;
 use super::writer;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::{Put, Value};
 
 /// Keys in one transaction, and bytes of their names. So many need one level of nesting by default.
 const KEYS_MAX: usize = 3_900;
@@ -15,41 +14,48 @@ const KEYS_BYTES_MAX: usize = 512 << 10;
 /// What a put takes in a request beside its key.
 const PUT_BYTES: usize = 40;
 
-/// Gives keys these leases, 0 for none; `write` writes a transaction. Returns the keys that are not
-/// there.
-///
-/// # Errors
-/// Those of `write` that are not about a key or the size.
-pub(super) async fn put(
-    keys: Vec<(Bytes, LeaseId)>,
-    mut write: impl AsyncFnMut(Vec<Write>) -> Result<(), writer::Error>,
-) -> Result<Vec<Bytes>, writer::Error> {
-    let mut missing = Vec::new();
-    let mut parts = parts(keys);
-    parts.reverse();
-    while let Some(mut part) = parts.pop() {
-        let puts = part.iter().map(|(key, lease)| {
-            Write::Put(Put {
-                key: key.clone(),
-                value: Value::Kept,
-                lease: *lease,
-            })
-        });
-        match write(puts.collect()).await {
-            Ok(()) => {}
+/// The caller writes [`Self::next_puts`] and reports to [`Self::settle`], until no puts are left.
+pub(super) struct Attaching {
+    /// The next one last.
+    parts: Vec<Vec<(Bytes, LeaseId)>>,
+    /// Keys that the standby does not have.
+    pub(super) missing: Vec<Bytes>,
+}
+
+impl Attaching {
+    /// Lease 0 takes a key off its lease.
+    pub(super) fn new(keys: Vec<(Bytes, LeaseId)>) -> Self {
+        Self {
+            parts: parts(keys).into_iter().rev().collect(),
+            missing: Vec::new(),
+        }
+    }
+
+    pub(super) fn next_puts(&self) -> Option<Vec<Write>> {
+        let keys = self.parts.last()?.iter().cloned();
+        Some(keys.map(|(key, lease)| Write::attach(key, lease)).collect())
+    }
+
+    /// Passes on an error that is not about a missing key or the size.
+    pub(super) fn settle(
+        &mut self,
+        written: Result<(), writer::Error>,
+    ) -> Result<(), writer::Error> {
+        let mut part = self.parts.pop().unwrap_or_default();
+        match written {
             Err(writer::Error::Refused(
                 Failure::Diverged(_) | Failure::TooLarge(_) | Failure::TooManyOps(_),
             )) if part.len() > 1 => {
                 let second = part.split_off(part.len() / 2);
-                parts.extend([second, part]);
+                self.parts.extend([second, part]);
             }
             Err(writer::Error::Refused(Failure::Diverged(_))) => {
-                missing.extend(part.into_iter().map(|(key, _)| key));
+                self.missing.extend(part.into_iter().map(|(key, _)| key));
             }
-            Err(error) => return Err(error),
+            written => return written,
         }
+        Ok(())
     }
-    Ok(missing)
 }
 
 /// Parts that fit into one request each.

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! Found::search -> Found::take -> Replica
-//!   Replica::follow   entries  -> batches -+
-//!   Replica::install  snapshot -> pieces  -+-> commit -> Writer -> one guarded transaction
-//!   Replica::restart  nothing  ------------+
+//!   Replica::follow   entries or updates -+
+//!   Replica::install  a snapshot ---------+-> Batch -> commit -> Writer -> one guarded transaction
+//!   Replica::apply    one update ---------+
 //! ```
 //!
 //! Every transaction holds writes, what they change in the ledger, and the next checkpoint. Users
@@ -17,6 +17,7 @@
 
 mod ahead;
 mod align;
+mod apply;
 mod auth;
 mod backlog;
 mod chain;
@@ -72,7 +73,6 @@ pub use claim::{
     Claim, Contact, ContactError, Found, Wanted, check_not_promoted, first_contact, if_unreadable,
 };
 pub use commit::Error;
-pub use events::Events;
 pub use follow::{End, Input};
 pub use kept::Kept;
 pub use metrics::Metrics;
@@ -185,7 +185,10 @@ impl<S: Standby> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe.
-    pub async fn restart(&mut self) -> Result<(), Error> {
+    pub async fn restart(&mut self) -> Result<(), Error>
+    where
+        S: standby::Leases,
+    {
         let settings = Settings {
             voters: 1,
             ..self.state().settings().clone()
@@ -200,17 +203,16 @@ impl<S: Standby> Replica<S> {
             self.ledger.place().digest_key,
             self.checkpoint.scope.clone(),
         );
-        self.commit(commit::Writes::new(deletes).and(move |checkpoint| {
-            *checkpoint = Checkpoint {
-                member: checkpoint.member,
-                writer: checkpoint.writer,
-                batch: checkpoint.batch,
-                holder: checkpoint.holder.clone(),
-                held_before: checkpoint.index.max(checkpoint.held_before),
-                ..beginning.clone()
-            };
-        }))
-        .await?;
+        let old = &self.checkpoint;
+        self.checkpoint = Checkpoint {
+            member: old.member,
+            writer: old.writer,
+            batch: old.batch,
+            holder: old.holder.clone(),
+            held_before: old.index.max(old.held_before),
+            ..beginning
+        };
+        self.repair(deletes).await?;
         self.begin_milestones();
         Ok(())
     }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::commit::now;
-use super::events::Events;
-use super::leased;
+use super::events::is_seen;
+use super::leased::Attaching;
 use super::standby::{Failure, Guard, Standby, Stored};
 use super::writer::{self, Writer};
 use crate::etcd::ids::LeaseId;
@@ -22,7 +22,7 @@ use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{PrimaryState, Put, Value};
+use crate::pipeline::resolve::PrimaryState;
 
 /// An old primary on its way.
 #[derive(Debug)]
@@ -81,7 +81,11 @@ impl<S: Standby> Rejoining<S> {
     /// If another process does the same, or it refuses.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, writer::Error> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
-        leased::put(keys, async |puts| self.note(puts).await).await
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
+            attaching.settle(self.note(puts).await)?;
+        }
+        Ok(attaching.missing)
     }
 
     /// Notes that it holds `state`, as a standby does; from then on it is one.
@@ -100,11 +104,7 @@ impl<S: Standby> Rejoining<S> {
                 bytes = 0;
             }
             bytes += record.len();
-            puts.push(Write::Put(Put {
-                key,
-                value: Value::Given(record),
-                lease: LeaseId(0),
-            }));
+            puts.push(Write::put(key, record));
         }
         self.checkpoint.ledger = place;
         let last = self.checkpoint.clone();
@@ -132,7 +132,7 @@ impl<S: Standby> Rejoining<S> {
         checkpoint: Checkpoint,
     ) -> Result<(), writer::Error> {
         self.batch += 1;
-        let events = Events::None.of(&writes);
+        let has_events = writes.iter().any(is_seen);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "what the old primary holds".to_owned();
             return Err(writer::Error::Refused(Failure::TooManyOps(why)));
@@ -143,7 +143,7 @@ impl<S: Standby> Rejoining<S> {
             ..checkpoint
         };
         let written = self.writer.write(writes, checkpoint.encode()).await?;
-        if !events.fit(written.revision) {
+        if has_events {
             self.checkpoint
                 .note_merged(checkpoint.revision, written.revision);
         }

@@ -4,7 +4,7 @@ use super::{BatchView, Replica, Written};
 
 impl<S> Replica<S> {
     pub(super) fn report_disagreements(&mut self) {
-        for (index, disagreement) in self.pipeline.take_disagreements() {
+        for (index, disagreement) in self.pipeline.resolver.disagreements.drain(..) {
             tracing::error!(
                 %index,
                 cause = ?disagreement.cause,
@@ -20,12 +20,11 @@ impl<S> Replica<S> {
 
     /// Shows where the stream stands.
     pub(super) fn show(&self) {
-        let (resolved, _) = self.pipeline.resolved();
         let state = self.pipeline.state();
         let mut parts = self.options.scope.parts();
         let has_scope_keys = parts.any(|(range, _)| state.keys_in(range).next().is_some());
         self.shown.follow.send_modify(|view| {
-            view.resolved = resolved;
+            view.resolved = state.position().index;
             view.durable = self.checkpoint.index;
             view.primary_revision = self.checkpoint.revision;
             view.standby_revision = self.at;
@@ -47,7 +46,7 @@ impl<S> Replica<S> {
             batches.iter().for_each(|batch| metrics.observe(batch));
         }
         self.show();
-        let tallies = self.pipeline.tallies().iter();
+        let tallies = self.pipeline.resolver.tallies.iter();
         self.shown.follow.send_modify(|view| {
             view.attempts += u64::from(written.attempts);
             for batch in batches {

@@ -11,16 +11,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Replica;
-use super::commit::Part;
 use super::follow::End;
 use super::standby::{Auth, Leases, Standby};
 use crate::client::Members;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::plan::Write;
-use crate::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Delta};
-use crate::pipeline::scope::Scope;
+use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN};
 
 /// No member raises a TTL further, in seconds: with the longest election timeout of 50 s.
 pub(super) const RAISED_MAX: i64 = 75;
@@ -95,29 +92,6 @@ fn tell(known: i64, granted: Option<i64>) -> Told {
     }
 }
 
-/// TTLs as the primary has them.
-struct Ttls(Vec<(LeaseId, i64)>);
-
-impl Part for Ttls {
-    fn writes(&self, _scope: &Scope) -> Vec<Write> {
-        Vec::new()
-    }
-
-    fn delta(&self) -> Delta {
-        Delta {
-            granted: self.0.clone(),
-            ..Delta::default()
-        }
-    }
-
-    fn advance(&self, _checkpoint: &mut Checkpoint) {}
-
-    fn split(mut self) -> Option<(Self, Self)> {
-        let second = self.0.split_off(self.0.len() / 2);
-        (!self.0.is_empty()).then_some((self, Self(second)))
-    }
-}
-
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// Entries that are not written yet would undo a correction, and the checkpoint of a frozen
     /// primary stays as it is.
@@ -154,20 +128,22 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let Ok(granted) = answer else {
             return Ok(());
         };
+        let state = self.pipeline.state_mut();
         let ttls = match self.doubts.take(granted) {
             Told::Nothing | Told::Right => return Ok(()),
             Told::Least(least) => {
                 tracing::info!(seconds = least, "the primary grants no lease a shorter TTL");
-                self.pipeline.set_lease_ttl_min(least)
+                state.set_lease_ttl_min(least)
             }
             Told::Less(ttl) => {
                 // The members have another election timeout now.
-                self.pipeline.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
-                self.pipeline.set_lease_ttl(lease, ttl)
+                state.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
+                state.set_lease_ttl(lease, ttl)
             }
         };
         if !ttls.is_empty() {
-            self.unless_stuck(Ttls(ttls), stop).await?;
+            let update = Update::new(Origin::Correction, state.position(), Change::granting(ttls));
+            self.unless_stuck(vec![self.batch([update])], stop).await?;
         }
         Ok(())
     }

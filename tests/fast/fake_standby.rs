@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
 use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::pipeline::plan::{Nested, Write};
+use etcd_syncer::pipeline::plan::{Nested, Put, Write};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Put, Value};
+use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::replica::standby::{
     About, Answer, Failure, Guard, KeyValue, Standby, Stored, Transaction,

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::plan::{Limits, Write};
+use etcd_syncer::pipeline::plan::{Limits, Put, Write};
 use etcd_syncer::pipeline::resolve::{
-    DigestKey, Position, PrimaryState, Put, Rules, Settings, Value, Version,
+    DigestKey, Position, PrimaryState, Rules, Settings, Value, Version,
 };
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{HistoryPolicy, Pipeline, Polled};
@@ -96,7 +96,7 @@ fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
                     .into_iter()
                     .map(|key| (key.clone(), standby.get(&key).cloned()))
                     .collect();
-                pipeline.provide(values);
+                pipeline.resolver.provide(values);
             }
             Polled::Batch(batch) => {
                 for write in batch.writes() {
@@ -154,7 +154,7 @@ fn check(release: &str) -> Result<()> {
         .map(|(key, (meta, _))| (key, meta))
         .collect();
     assert_eq!(ours, theirs);
-    assert_eq!(pipeline.resolved().1.0, fixture.revision);
+    assert_eq!(pipeline.state().position().revision.0, fixture.revision);
     Ok(())
 }
 

@@ -110,7 +110,7 @@ const PURE: &[&str] = &[
     "replica/events",
     "replica/install/diff",
     "replica/install/past",
-    "replica/install/piece",
+    "replica/leased",
     "replica/lock/state",
     "replica/pace",
     "replica/proof",

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Term};
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
-use etcd_syncer::pipeline::plan::{Nested, Write, nest};
+use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Put, Value};
+use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::{Prefixes, Scope};
 use etcd_syncer::replica::standby::{Failure, Guard, Standby};
 use etcd_syncer::replica::{

@@ -6,15 +6,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, DeleteOptions, GetOptions};
-use etcd_syncer::etcd::fingerprint::Fingerprint;
-use etcd_syncer::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision, Term};
+use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::etcd::session::Session;
-use etcd_syncer::pipeline::plan::{
-    History, Limits, Nested, Planner, Unit, Write, nest, on_standby,
-};
+use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Changes, Delta, Put, Value};
+use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
 use etcd_syncer::replica::standby::{
     Answer, Etcd, Failure, Guard, Link, Standby, Stored, Transaction,
@@ -415,10 +412,7 @@ async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
             bench.put(key.as_bytes(), b"1").await?;
         }
         let before = bench.contents().await?;
-        let writes = planned(Changes {
-            puts: vec![],
-            deletes: vec![range.clone()],
-        })?;
+        let writes = planned(Change::deleting([range.clone()]))?;
         guard = applied(standby.write(&transaction(guard, "claim", writes)).await)?;
         let after = bench.contents().await?;
         let ours = reserved::range();
@@ -428,40 +422,24 @@ async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
         }
         ensure!(after[&other[..]] == before[&other[..]], "{range:?}");
     }
-    let foreign = planned(Changes {
-        puts: vec![Put {
-            key: Bytes::from_static(other),
-            value: Value::Given("replicated".into()),
-            lease: LeaseId(0),
-        }],
-        deletes: vec![],
+    let meta = KeyMeta {
+        created: Revision(2),
+        modified: Revision(2),
+        version: 1,
+        lease: LeaseId(0),
+        digest: Digest::from_bytes([0; 16]),
+    };
+    let value = Some(Value::Given("replicated".into()));
+    let foreign = planned(Change {
+        puts: [(Bytes::from_static(other), Row { meta, value })].into(),
+        ..Change::default()
     })?;
     ensure!(foreign.is_empty(), "{foreign:?}");
     Ok(())
 }
 
-fn planned(changes: Changes) -> Result<Vec<Nested<Write>>> {
-    let mut planner = Planner::new(Limits {
-        batch_ops_max: 1000,
-        batch_bytes_max: 1 << 20,
-        txn_ops_max: 128,
-    });
-    let unit = Unit {
-        index: RaftIndex(1),
-        term: Term(1),
-        fingerprint: Fingerprint(0),
-        revision: Revision(2),
-        compact_revision: Revision(-1),
-        members: None,
-        changes: on_standby(changes, &Scope::all()),
-        auth: Vec::new(),
-        frozen: None,
-        delta: Delta::default(),
-    };
-    let back = planner.push(unit, History::Keep)?;
-    ensure!(back.is_none(), "it does not fit");
-    let batch = planner.take().context("a batch")?;
-    nest(batch.writes().collect(), 127).context("it fits")
+fn planned(change: Change) -> Result<Vec<Nested<Write>>> {
+    nest(change.writes(&Scope::all()).collect(), 127).context("it fits")
 }
 
 async fn shows_foreign_keys(bench: &impl Bench) -> Result<()> {

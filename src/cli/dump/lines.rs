@@ -11,7 +11,7 @@ use super::shown;
 use crate::etcd::ids::RaftIndex;
 use crate::learner::Membership;
 use crate::pipeline::entry::{self, Committed};
-use crate::pipeline::resolve::{LeaseChange, Outcome, Resolved};
+use crate::pipeline::resolve::{Outcome, Resolved};
 use crate::replay::offline::{self, Effects};
 
 /// Which entries are printed, and how.
@@ -199,30 +199,29 @@ fn effect(resolved: &Resolved) -> Value {
     }
     let mut shown = Fields::new();
     shown.insert("revision".to_owned(), resolved.revision.0.into());
-    let puts = resolved.changes.puts.iter();
-    let puts: Vec<Value> = puts.map(|put| text(&put.key).into()).collect();
+    let puts = resolved.change.puts.keys();
+    let puts: Vec<Value> = puts.map(|key| text(key).into()).collect();
     if !puts.is_empty() {
         shown.insert("puts".to_owned(), puts.into());
     }
-    let deletes = resolved.changes.deletes.iter();
+    let deletes = resolved.change.deletes.iter();
     let deletes: Vec<Value> = deletes.map(shown::range).collect();
     if !deletes.is_empty() {
         shown.insert("deletes".to_owned(), deletes.into());
     }
-    match resolved.lease {
-        None => {}
-        Some(LeaseChange::Granted { id, ttl }) => {
-            let granted = json!({"lease": id.to_string(), "ttl": ttl});
-            shown.insert("granted".to_owned(), granted);
-        }
-        Some(LeaseChange::Revoked { id }) => {
-            shown.insert("revoked".to_owned(), id.to_string().into());
-        }
+    for (id, ttl) in &resolved.change.leases {
+        let id = id.to_string();
+        match ttl {
+            Some(ttl) => shown.insert("granted".to_owned(), json!({"lease": id, "ttl": ttl})),
+            None => shown.insert("revoked".to_owned(), id.into()),
+        };
     }
-    if !resolved.auth.is_empty() {
-        shown.insert("auth_changes".to_owned(), resolved.auth.len().into());
+    if let Some(auth) = &resolved.change.auth
+        && auth.count() > 0
+    {
+        shown.insert("auth_changes".to_owned(), auth.count().into());
     }
-    if resolved.alarm.is_some() {
+    if resolved.kind == "alarm" {
         shown.insert("alarm".to_owned(), true.into());
     }
     if resolved.kind == "compaction" {

@@ -6,6 +6,7 @@ mod merged;
 mod place;
 mod promotion;
 mod record;
+mod source;
 
 pub use deletion::Deletion;
 pub use holder::Holder;
@@ -13,3 +14,4 @@ pub use merged::Merged;
 pub use place::Place;
 pub use promotion::{Promotion, Step};
 pub use record::{Basis, Checkpoint, Error, Phase};
+pub use source::Source;

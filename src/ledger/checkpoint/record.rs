@@ -4,12 +4,13 @@
 use prost::Message as _;
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, Merged, Place};
+use super::{Deletion, Holder, Merged, Place, Source};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 use crate::etcd::version::Version;
 use crate::pipeline::Span;
+use crate::pipeline::plan::{Origin, Update};
 use crate::pipeline::scope::{Prefixes, Rewrite};
 
 /// The layout this version writes. It reads those of all releases before it, too.
@@ -22,6 +23,7 @@ const FORMAT_WITH_LEASES: u32 = 3;
 /// What a standby says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
+    pub source: Source,
     /// The cluster that is replicated.
     pub primary: ClusterId,
     /// Our member in it.
@@ -158,6 +160,7 @@ impl Checkpoint {
     #[must_use]
     pub fn beginning(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
+            source: Source::Raft,
             primary,
             member: MemberId(0),
             index: RaftIndex(0),
@@ -184,6 +187,44 @@ impl Checkpoint {
             merged: None,
             meant_for: None,
         }
+    }
+
+    /// Moves it past an update.
+    pub fn advance(&mut self, update: &Update) {
+        match update.origin {
+            Origin::Entry(term, fingerprint) => {
+                (self.term, self.fingerprint) = (term, Some(fingerprint))
+            }
+            Origin::Installed(term) => {
+                (self.term, self.fingerprint) = (term, None);
+                (self.phase, self.releases) = (Phase::Streaming, None);
+            }
+            Origin::History => {
+                self.revision = update.position.revision;
+                return self.install_by(Basis::Revisions);
+            }
+            Origin::Difference => return self.install_by(Basis::Ledger),
+            Origin::Correction => return,
+        }
+        self.index = update.position.index;
+        self.revision = update.position.revision;
+        self.compact_revision = update.position.compact_revision;
+        self.frozen = update.frozen;
+        if let Some(members) = &update.members {
+            self.set_members(members);
+        }
+        if self.held_before <= self.index {
+            self.held_before = RaftIndex(0);
+        }
+    }
+
+    fn install_by(&mut self, basis: Basis) {
+        let (index, term) = match self.phase {
+            _ if self.is_by_content() => return,
+            Phase::Installing { index, term, .. } => (index, term),
+            Phase::Streaming => (RaftIndex(0), Term(0)),
+        };
+        self.phase = Phase::Installing { index, term, basis };
     }
 
     /// The primary has these members from now on.
@@ -266,6 +307,7 @@ impl Checkpoint {
         };
         let record = checkpointpb::Checkpoint {
             format: FORMAT,
+            source: self.source.encode(),
             primary_cluster_id: self.primary.0,
             member_id: self.member.0,
             index: self.index.0,
@@ -349,6 +391,7 @@ impl Checkpoint {
         let members = record.members.ok_or(Error::Bytes)?;
         let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
         Ok(Self {
+            source: Source::decode(record.source),
             primary: ClusterId(record.primary_cluster_id),
             member: MemberId(record.member_id),
             index: RaftIndex(record.index),

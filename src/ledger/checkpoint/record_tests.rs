@@ -4,6 +4,7 @@ use super::*;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {
+        source: Source::Watch,
         primary: ClusterId(u64::MAX),
         member: MemberId(2),
         index: RaftIndex(3),

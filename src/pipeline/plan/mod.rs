@@ -1,8 +1,4 @@
-//! Turns the effects of consecutive entries into batches that a standby can take. Pure.
-//!
-//! ```text
-//! Resolved -> Unit (cut to the scope) -> Batch (one transaction's worth)
-//! ```
+//! Collects updates into batches that a standby can take. Pure.
 //!
 //! Users and roles are not changed by a transaction. Entries that change them come in batches of
 //! their own, as many in a row as there are: what they lead to is done before the batch is written,
@@ -16,17 +12,19 @@
 pub mod auth;
 mod batch;
 mod compaction;
-mod journal;
 mod nest;
+mod update;
+mod write;
 
-pub use batch::{Batch, Unit, Write, weight};
+pub use batch::Batch;
 pub use compaction::{CompactionPolicy, Milestones};
-pub use journal::{Journal, weight as journal_weight};
 pub use nest::{Nested, capacity, enough_txn_ops, list_max, nest};
+pub use update::{Origin, Update};
+pub use write::{Put, Size, Write};
+
+use std::sync::Arc;
 
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{Changes, Put};
 use crate::pipeline::scope::Scope;
 
 /// What one transaction of the standby may hold.
@@ -74,6 +72,7 @@ pub struct Planner {
     limits: Limits,
     /// Operations that one transaction can carry beside the checkpoint and the journal.
     capacity: usize,
+    scope: Arc<Scope>,
     open: Batch,
     /// Where batches end at the latest, if the standby has the primary's revisions.
     end: Option<Revision>,
@@ -82,7 +81,7 @@ pub struct Planner {
 impl Planner {
     /// A planner without a batch.
     #[must_use]
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: Limits, scope: Arc<Scope>) -> Self {
         let capacity = capacity(list_max(limits.txn_ops_max));
         Self {
             capacity,
@@ -90,7 +89,8 @@ impl Planner {
                 batch_ops_max: limits.batch_ops_max.min(capacity),
                 ..limits
             },
-            open: Batch::default(),
+            open: Batch::new(&scope, None),
+            scope,
             end: None,
         }
     }
@@ -106,94 +106,64 @@ impl Planner {
     }
 
     /// Adds the next entry to the open batch, or returns it if the batch must go first.
-    ///
-    /// # Errors
-    /// [`TooLarge`] if no transaction of the standby could hold the entry.
-    pub fn push(&mut self, unit: Unit, history: History) -> Result<Option<Unit>, TooLarge> {
-        if self.goes_first(&unit, history) {
-            return Ok(Some(unit));
+    pub fn push(&mut self, update: Update, history: History) -> Result<Option<Update>, TooLarge> {
+        let ops = update.change.writes(&self.scope).count();
+        // Deletes alone need not go by a transaction.
+        let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
+        if self.goes_first(&update, history) || !fits && !self.open().is_empty() {
+            return Ok(Some(update));
         }
-        self.check_alone(&unit)?;
-        self.open.add(unit);
+        if !fits {
+            return Err(TooLarge {
+                index: update.position.index,
+                ops,
+                capacity: self.capacity,
+                txn_ops_max: self.limits.txn_ops_max,
+            });
+        }
+        self.open.add(update);
         Ok(None)
     }
 
     /// True if the open batch must be written before this entry.
-    fn goes_first(&self, unit: &Unit, history: History) -> bool {
-        let (open, changes) = (&self.open, &unit.changes);
-        let Some(last) = open.units().last() else {
+    fn goes_first(&self, update: &Update, history: History) -> bool {
+        let (open, change, revision) = (&self.open, &update.change, update.position.revision);
+        let Some(last) = open.revision() else {
             return false;
         };
         // Also for a revision without a net effect.
-        if self.end.is_some_and(|end| open.ends_before(unit, end)) {
-            return true;
+        if let Some(end) = self.end.filter(|_| revision > last) {
+            // A standby that is ahead is past the needed revision, and stays ahead unless it merges.
+            let is_needed = end == Revision(i64::MAX) && open.needs_revision().is_some();
+            if last >= end || is_needed || open.hides_a_lifetime(change) {
+                return true;
+            }
+            // Entries without a revision would cost an aligned standby one if they went alone.
+            if end == revision && open.size().ops == 0 {
+                return false;
+            }
         }
-        // Entries without a revision would cost an aligned standby one if they went alone.
-        let rides =
-            self.end == Some(unit.revision) && last.revision < unit.revision && open.ops() == 0;
-        if rides && self.check_alone(unit).is_ok() {
-            return false;
-        }
-        // Each put may split a range of the batch in two, which adds one operation more.
-        let ops = open.ops() + 2 * changes.puts.len() + changes.deletes.len();
-        let bytes = open.bytes() + weight(changes) + journal_weight(&unit.delta);
+        let Size { ops, bytes } = open.size_with(change);
         let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
-        let again = history == History::Keep && open.touches(changes);
-        let is_apart = if unit.auth.is_empty() {
-            open.changes_auth() && !changes.is_empty() && self.end.is_none()
+        let hides = history == History::Keep && open.hides_a_state(change);
+        let is_apart = if change.has_users() {
+            open.size().ops > 0
         } else {
-            open.ops() > 0
+            open.change().has_users() && change.has_writes(&self.scope) && self.end.is_none()
         };
-        let is_carried = !changes.is_empty() || !unit.delta.is_empty();
-        is_apart || is_carried && (is_full || again)
+        is_apart || !change.is_empty() && (is_full || hides)
     }
 
-    /// The entries in the open batch.
     #[must_use]
-    pub fn open(&self) -> &[Unit] {
-        self.open.units()
+    pub fn open(&self) -> &[Update] {
+        self.open.updates()
     }
 
     /// The open batch; None if it holds no entry.
     pub fn take(&mut self) -> Option<Batch> {
-        let batch = std::mem::take(&mut self.open);
-        (!batch.units().is_empty()).then_some(batch)
+        let batch = std::mem::replace(&mut self.open, Batch::new(&self.scope, None));
+        (!batch.updates().is_empty()).then_some(batch)
     }
-
-    fn check_alone(&self, unit: &Unit) -> Result<(), TooLarge> {
-        let changes = &unit.changes;
-        let ops = changes.puts.len() + changes.deletes.len();
-        // Deletes alone need not go by a transaction.
-        if ops <= self.capacity || changes.puts.is_empty() {
-            return Ok(());
-        }
-        let index = unit.index;
-        let txn_ops_max = self.limits.txn_ops_max;
-        Err(TooLarge {
-            index,
-            ops,
-            capacity: self.capacity,
-            txn_ops_max,
-        })
-    }
-}
-
-/// What changes of the primary's keys are to the standby: what is not in scope is left out, our own
-/// keys among it, and the rest has the names that it has there.
-#[must_use]
-pub fn on_standby(changes: Changes, scope: &Scope) -> Changes {
-    let rename = |put: Put| {
-        let key = scope.to_standby(&put.key)?;
-        Some(Put { key, ..put })
-    };
-    let mut puts: Vec<Put> = changes.puts.into_iter().filter_map(rename).collect();
-    puts.sort_by(|a, b| a.key.cmp(&b.key));
-    let deletes = changes.deletes.iter();
-    let mut deletes: Vec<KeyRange> = deletes
-        .flat_map(|range| scope.ranges_to_standby(range))
-        .collect();
-    deletes.sort_by(|a, b| a.start().cmp(b.start()));
-    Changes { puts, deletes }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, Revision, Term};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Delta, Digest, KeyMeta, Put, Value};
+use crate::pipeline::resolve::{Alarms, AuthChange, Change, Digest, KeyMeta, Position, Row, Value};
 use crate::pipeline::scope;
 
 const LIMITS: Limits = Limits {
@@ -54,23 +54,35 @@ fn scope(include: &[&str], exclude: &[&str], rewrite: &[&str]) -> Scope {
     Scope::new(prefixes.unwrap()).unwrap()
 }
 
-fn unit(index: u64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Unit {
-    Unit {
-        index: RaftIndex(index),
-        term: Term(1),
-        fingerprint: Fingerprint(0),
-        revision: Revision(i64::try_from(index).unwrap()),
-        compact_revision: Revision(-1),
-        members: None,
-        changes: Changes { puts, deletes },
-        auth: Vec::new(),
-        frozen: None,
-        delta: Delta::default(),
+fn change(revision: i64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Change {
+    let mut change = Change::deleting(deletes);
+    for Put { key, value, lease } in puts {
+        let meta = KeyMeta {
+            created: Revision(revision),
+            modified: Revision(revision),
+            version: 1,
+            lease,
+            digest: Digest::from_bytes([0; 16]),
+        };
+        let value = Some(value);
+        change.puts.insert(key, Row { meta, value });
     }
+    change
 }
 
-fn push(planner: &mut Planner, unit: Unit, history: History) -> bool {
-    planner.push(unit, history).unwrap().is_none()
+fn update(index: u64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Update {
+    let (index, revision) = (RaftIndex(index), Revision(index.cast_signed()));
+    let position = Position {
+        index,
+        revision,
+        ..Position::START
+    };
+    let origin = Origin::Entry(Term(1), Fingerprint(0));
+    Update::new(origin, position, change(revision.0, puts, deletes))
+}
+
+fn push(planner: &mut Planner, update: Update, history: History) -> bool {
+    planner.push(update, history).unwrap().is_none()
 }
 
 fn writes(planner: &mut Planner) -> Vec<Write> {
@@ -83,64 +95,55 @@ fn writes(planner: &mut Planner) -> Vec<Write> {
 #[test]
 fn a_key_touched_twice_ends_the_batch_or_keeps_its_last_state() {
     for second in [
-        unit(2, vec![put("a", "2")], vec![]),
-        unit(2, vec![], vec![range("a", "b")]),
+        update(2, vec![put("a", "2")], vec![]),
+        update(2, vec![], vec![range("a", "b")]),
     ] {
-        let mut planner = Planner::new(LIMITS);
+        let mut planner = Planner::new(LIMITS, Arc::default());
         assert!(push(
             &mut planner,
-            unit(1, vec![put("a", "1")], vec![]),
+            update(1, vec![put("a", "1")], vec![]),
             History::Keep
         ));
         assert!(!push(&mut planner, second.clone(), History::Keep));
         assert!(push(&mut planner, second, History::Last));
-        assert_eq!(planner.take().map(|batch| batch.ops()), Some(1));
+        assert_eq!(planner.take().map(|batch| batch.size().ops), Some(1));
     }
-    let mut planner = Planner::new(LIMITS);
+    let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
-        unit(1, vec![], vec![range("a", "c")]),
+        update(1, vec![], vec![range("a", "c")]),
         History::Keep,
     );
     assert!(!push(
         &mut planner,
-        unit(2, vec![put("b", "1")], vec![]),
+        update(2, vec![put("b", "1")], vec![]),
         History::Keep
     ));
     assert!(push(
         &mut planner,
-        unit(2, vec![put("d", "1")], vec![]),
+        update(2, vec![put("d", "1")], vec![]),
         History::Keep
     ));
 }
 
 /// Where batches end, of puts "+", deletes "-", both at once "0", and puts with a lease "l".
 fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
-    let mut planner = Planner::new(LIMITS);
+    let mut planner = Planner::new(LIMITS, Arc::default());
     planner.align(Some(Revision(end)), merges_leased);
     let mut ends = Vec::new();
     for (index, change) in (1..).zip(log) {
         let (kind, name) = change.split_at(1);
-        let mut unit = match kind {
-            "-" => unit(index, vec![], vec![KeyRange::single(&key(name))]),
-            "0" => unit(index, vec![], vec![]),
-            _ => unit(index, vec![put(name, "")], vec![]),
+        let update = match kind {
+            "l" => update(index, vec![kept(name, 7)], vec![]),
+            "-" => update(index, vec![], vec![KeyRange::single(&key(name))]),
+            "0" => update(index, vec![], vec![]),
+            _ => update(index, vec![put(name, "")], vec![]),
         };
-        if kind == "l" {
-            let meta = KeyMeta {
-                created: unit.revision,
-                modified: unit.revision,
-                version: 1,
-                lease: LeaseId(7),
-                digest: Digest::from_bytes([0; 16]),
-            };
-            unit.delta.puts.push((key(name), meta));
-        }
-        if let Some(back) = planner.push(unit, History::Last).unwrap() {
+        if let Some(back) = planner.push(update, History::Last).unwrap() {
             ends.extend(
                 planner
                     .take()
-                    .and_then(|batch| Some(batch.units().last()?.index.0)),
+                    .and_then(|batch| Some(batch.updates().last()?.position.index.0)),
             );
             planner.align(Some(Revision(end)), merges_leased);
             assert!(push(&mut planner, back, History::Last));
@@ -174,15 +177,15 @@ fn an_aligned_standby_gets_what_clients_must_see_again_in_its_own_revision() {
 
 #[test]
 fn a_put_into_a_deleted_range_parts_it() {
-    let mut planner = Planner::new(LIMITS);
+    let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
-        unit(1, vec![], vec![range("a", "z")]),
+        update(1, vec![], vec![range("a", "z")]),
         History::Last,
     );
     push(
         &mut planner,
-        unit(2, vec![put("m", "1")], vec![]),
+        update(2, vec![put("m", "1")], vec![]),
         History::Last,
     );
     assert_eq!(
@@ -197,15 +200,15 @@ fn a_put_into_a_deleted_range_parts_it() {
 
 #[test]
 fn a_kept_value_is_the_one_from_the_same_batch_if_it_has_one() {
-    let mut planner = Planner::new(LIMITS);
+    let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
-        unit(1, vec![put("a", "1")], vec![]),
+        update(1, vec![put("a", "1")], vec![]),
         History::Last,
     );
     push(
         &mut planner,
-        unit(2, vec![kept("a", 7), kept("b", 8)], vec![]),
+        update(2, vec![kept("a", 7), kept("b", 8)], vec![]),
         History::Last,
     );
     assert_eq!(
@@ -219,62 +222,110 @@ fn a_kept_value_is_the_one_from_the_same_batch_if_it_has_one() {
 fn our_own_keys_are_neither_replicated_nor_deleted() {
     let ours = format!("{}s/checkpoint", reserved::PREFIX);
     let all = KeyRange::from(key("\0"));
-    let changes = Changes {
-        puts: vec![put(&ours, "x"), put("a", "1")],
-        deletes: vec![all.clone()],
-    };
-    let expected = Changes {
-        puts: vec![put("a", "1")],
-        deletes: all.without(&reserved::range()),
-    };
-    assert_eq!(on_standby(changes, &Scope::all()), expected);
+    let change = change(2, vec![put(&ours, "x"), put("a", "1")], vec![all.clone()]);
+    let deletes = all.without(&reserved::range()).into_iter();
+    let expected = deletes
+        .map(Write::Delete)
+        .chain([Write::Put(put("a", "1"))]);
+    assert!(change.writes(&Scope::all()).eq(expected));
 }
 
 #[test]
-fn renamed_changes_are_in_the_order_of_their_names() {
-    let changes = Changes {
-        puts: vec![put("a", "1"), put("b", "2"), kept("c", 7), put("d", "4")],
-        deletes: vec![range("a1", "a5"), range("b", "d2")],
-    };
-    let expected = Changes {
-        puts: vec![kept("c", 7), put("x", "2"), put("y", "1")],
-        deletes: vec![range("c", "d"), range("x", "y"), range("y1", "y5")],
-    };
+fn writes_have_the_names_of_the_standby() {
+    let puts = vec![put("a", "1"), put("b", "2"), kept("c", 7), put("d", "4")];
+    let change = change(2, puts, vec![range("a1", "a5"), range("b", "d2")]);
     let scope = scope(&["a", "b", "c"], &[], &["a=y", "b=x"]);
-    assert_eq!(on_standby(changes, &scope), expected);
+    let writes: Vec<_> = change.writes(&scope).collect();
+    let puts = [kept("c", 0), put("x", "2"), put("y", "1")].map(Write::Put);
+    let deletes = [range("c", "d"), range("x", "y"), range("y1", "y5")].map(Write::Delete);
+    assert_eq!(writes.len(), 6);
+    assert!(
+        puts.iter()
+            .chain(&deletes)
+            .all(|write| writes.contains(write))
+    );
+}
+
+#[test]
+fn a_row_for_the_ledger_alone_keeps_a_value_that_is_not_written_yet() {
+    let mut change = change(2, vec![put("a", "1")], vec![]);
+    change.put(key("a"), change.puts[&key("a")].meta.into());
+    assert!(change.writes(&Scope::all()).eq([Write::Put(put("a", "1"))]));
+}
+
+#[test]
+fn a_change_splits_down_to_single_lines_that_merge_into_it_again() {
+    let whole = Change {
+        leases: (1..=5)
+            .map(|id| (LeaseId(id), (id > 3).then_some(10)))
+            .collect(),
+        reputs: vec![(Revision(3), key("k"))],
+        auth: Some(AuthChange {
+            users: ["a", "b", "c"].map(|name| (name.to_owned(), None)).into(),
+            roles: ["r", "s"].map(|name| (name.to_owned(), None)).into(),
+            ..AuthChange::default()
+        }),
+        alarms: Some(Alarms::default()),
+        ..change(
+            3,
+            vec![put("k", "1"), put("l", "2")],
+            vec![range("a", "b"), range("x", "y")],
+        )
+    };
+    let parts = whole.clone().split_until(&|_| false);
+    assert_eq!(parts.len(), 5 + 1 + 5 + 1 + 2 + 2);
+    let mut merged = Change::default();
+    parts.iter().for_each(|part| merged.merge(part));
+    assert_eq!(merged, whole);
+}
+
+#[test]
+fn only_the_last_part_of_a_split_update_moves_the_checkpoint() {
+    let entry = update(2, vec![put("a", "1"), put("b", "2")], vec![]);
+    assert!(
+        Batch::new(&Arc::default(), [entry.clone()])
+            .split_first()
+            .is_none()
+    );
+    let origin = Origin::Installed(Term(1));
+    let mut second = Batch::new(&Arc::default(), [Update { origin, ..entry }]);
+    let first = second.split_first().unwrap();
+    assert_eq!(first.updates()[0].origin, Origin::Difference);
+    assert_eq!(second.updates()[0].origin, origin);
+    assert!(second.updates()[0].is_merged);
 }
 
 #[test]
 fn limits_end_a_batch_but_never_split_an_entry() {
-    let mut planner = Planner::new(LIMITS);
+    let mut planner = Planner::new(LIMITS, Arc::default());
     let many = |from: u64| {
         (from..from + 10)
             .map(|n| put(&n.to_string(), "v"))
             .collect()
     };
     assert!(
-        push(&mut planner, unit(1, many(10), vec![]), History::Last),
+        push(&mut planner, update(1, many(10), vec![]), History::Last),
         "alone it goes"
     );
     assert!(!push(
         &mut planner,
-        unit(2, vec![put("a", "1")], vec![]),
+        update(2, vec![put("a", "1")], vec![]),
         History::Last
     ));
     assert!(
-        push(&mut planner, unit(2, vec![], vec![]), History::Last),
+        push(&mut planner, update(2, vec![], vec![]), History::Last),
         "nothing to carry"
     );
-    assert_eq!(planner.take().unwrap().units().len(), 2);
+    assert_eq!(planner.take().unwrap().updates().len(), 2);
     let heavy = "x".repeat(9_990);
     assert!(push(
         &mut planner,
-        unit(3, vec![put("a", &heavy)], vec![]),
+        update(3, vec![put("a", &heavy)], vec![]),
         History::Last
     ));
     assert!(!push(
         &mut planner,
-        unit(4, vec![put("b", "1")], vec![]),
+        update(4, vec![put("b", "1")], vec![]),
         History::Last
     ));
     assert!(planner.take().is_some() && planner.take().is_none());
@@ -288,11 +339,11 @@ fn what_can_never_fit_names_the_flag() {
         ..LIMITS
     };
     let puts = (0..20).map(|n| put(&n.to_string(), "v")).collect();
-    let mut planner = Planner::new(limits);
-    assert!(push(&mut planner, unit(6, vec![], vec![]), History::Last));
-    let back = planner.push(unit(7, puts, vec![]), History::Last);
+    let mut planner = Planner::new(limits, Arc::default());
+    assert!(push(&mut planner, update(6, vec![], vec![]), History::Last));
+    let back = planner.push(update(7, puts, vec![]), History::Last);
     let back = back.unwrap().expect("what waits goes first");
-    assert_eq!(planner.take().unwrap().units().len(), 1);
+    assert_eq!(planner.take().unwrap().updates().len(), 1);
     let error = planner.push(back, History::Last).unwrap_err();
     assert_eq!(
         (error.index, error.ops, error.capacity),
@@ -334,35 +385,25 @@ fn step() -> impl Strategy<Value = (u8, u8, u8)> {
     (0_u8..3, 0_u8..8, 0_u8..9)
 }
 
-fn effect(model: &Model, index: u64, (kind, at, to): (u8, u8, u8)) -> Changes {
+fn effect(model: &Model, index: u64, (kind, at, to): (u8, u8, u8)) -> Update {
     let name = Bytes::copy_from_slice(&[b'a' + at]);
     let value = Value::Given(Bytes::from(format!("v{index}")));
     let lease = LeaseId(i64::from(to));
+    let put = |value| {
+        vec![Put {
+            key: name.clone(),
+            value,
+            lease,
+        }]
+    };
     match kind {
-        0 => Changes {
-            puts: vec![Put {
-                key: name,
-                value,
-                lease,
-            }],
-            deletes: vec![],
-        },
-        1 if model.contains_key(&name) => Changes {
-            puts: vec![Put {
-                key: name,
-                value: Value::Kept,
-                lease,
-            }],
-            deletes: vec![],
-        },
+        0 => update(index, put(value), vec![]),
+        1 if model.contains_key(&name) => update(index, put(Value::Kept), vec![]),
         2 => {
             let end = Bytes::copy_from_slice(&[b'a' + to]);
-            Changes {
-                puts: vec![],
-                deletes: KeyRange::between(name, end).into_iter().collect(),
-            }
+            update(index, vec![], Vec::from_iter(KeyRange::between(name, end)))
         }
-        _ => Changes::default(),
+        _ => update(index, vec![], vec![]),
     }
 }
 
@@ -416,37 +457,23 @@ proptest! {
         let history = if keep { History::Keep } else { History::Last };
         let strangers = strangers(&scope);
         let (mut expected, mut standby) = (Model::new(), strangers.clone());
-        let mut planner = Planner::new(LIMITS);
+        let mut planner = Planner::new(LIMITS, Arc::new(scope.clone()));
         let mut flush = |planner: &mut Planner| {
-            let Some(batch) = planner.take() else { return };
-            match if split { batch.clone().split() } else { None } {
-                Some((first, second)) => {
-                    apply(&mut standby, &first);
-                    apply(&mut standby, &second);
-                }
-                None => apply(&mut standby, &batch),
+            let Some(mut batch) = planner.take() else { return };
+            if split && let Some(first) = batch.split_first() {
+                apply(&mut standby, &first);
             }
+            apply(&mut standby, &batch);
         };
         for (index, step) in (1..).zip(steps) {
-            let changes = effect(&expected, index, step);
-            let mut alone = Batch::default();
-            alone.add(unit(index, changes.puts.clone(), changes.deletes.clone()));
-            apply(&mut expected, &alone);
-            let changes = on_standby(changes, &scope);
-            let next = unit(index, changes.puts, changes.deletes);
+            let next = effect(&expected, index, step);
+            apply(&mut expected, &Batch::new(&Arc::default(), [next.clone()]));
             if let Some(back) = planner.push(next, history).unwrap() {
                 flush(&mut planner);
                 prop_assert!(planner.push(back, history).unwrap().is_none());
             }
-            let batch = planner.open.clone();
-            let mut rest = Changes::default();
-            for write in batch.writes() {
-                match write {
-                    Write::Put(put) => rest.puts.push(put),
-                    Write::Delete(range) => rest.deletes.push(range),
-                }
-            }
-            prop_assert!(batch.bytes() >= weight(&rest));
+            let (bound, exact) = (planner.open.size(), planner.open.change().size(&scope));
+            prop_assert!(bound.bytes >= exact.bytes && bound.ops >= exact.ops);
         }
         flush(&mut planner);
         let mut expected = seen(&expected, &scope);

@@ -16,7 +16,7 @@ use crate::pipeline::freeze;
 
 /// What an entry did to an alarm. Alarms are not replayed, they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AlarmChange {
+pub(super) enum AlarmChange {
     /// It is raised now.
     Raised {
         /// The member that it was raised for.

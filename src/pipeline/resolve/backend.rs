@@ -1,12 +1,13 @@
 //! What each kind of entry does once it has passed all layers, without changing anything yet.
 
+use super::change::Change;
 use super::class::{Class, READ_ONLY};
 use super::digest::Values;
 use super::effect::{Decision, Effect};
 use super::error::{Problem, ShownKey};
 use super::state::PrimaryState;
 use super::txn::{self, Planned, View};
-use super::write::{Write, Writer};
+use super::write::Writer;
 use super::{auth, lease};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::etcdpb;
@@ -104,7 +105,7 @@ fn decide_txn(
     }
 }
 
-fn written(write: Option<Write>) -> Decision {
+fn written(write: Option<Change>) -> Decision {
     write.map_or(NOTHING_WRITTEN, |write| {
         Decision::Effect(Effect::Write(write))
     })

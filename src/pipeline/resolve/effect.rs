@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::alarm::AlarmChange;
-use super::auth::{AuthChange, AuthUpdate};
-use super::changes::{Changes, LeaseChange, Outcome};
+use super::auth::AuthChange;
+use super::change::Change;
 use super::class::CLUSTER_INFORMATION;
-use super::delta::Delta;
+use super::resolved::Outcome;
 use super::state::PrimaryState;
-use super::write::Write;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 
@@ -29,60 +28,21 @@ pub(super) enum Decision {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Effect {
     /// Writes keys, as one revision.
-    Write(Write),
+    Write(Change),
     /// Moves the compact revision.
     Compact(Revision),
     /// Makes a lease with a TTL in seconds.
     Grant(LeaseId, i64),
     /// Ends a lease and deletes its keys.
-    Revoke(LeaseId, Option<Write>),
+    Revoke(LeaseId, Option<Change>),
     /// Notes what is left of leases in seconds, which nothing but a new leader of the primary uses.
     Remaining(Vec<(LeaseId, i64)>),
     /// Changes users or roles.
-    Auth(AuthUpdate),
+    Auth(AuthChange),
     /// Raises or clears an alarm.
     Alarm(AlarmChange),
     /// Says that a member started, which matters for alarms only.
     MemberStarted,
-}
-
-/// What came of an effect, for the planner and for other copies of the state.
-pub(super) struct Told {
-    pub(super) outcome: Outcome,
-    pub(super) changes: Changes,
-    pub(super) lease: Option<LeaseChange>,
-    pub(super) auth: Vec<AuthChange>,
-    pub(super) alarm: Option<AlarmChange>,
-    /// But for users, roles and alarms.
-    pub(super) delta: Delta,
-}
-
-impl Told {
-    pub(super) fn nothing(reason: &'static str) -> Self {
-        Self {
-            outcome: Outcome::None(reason),
-            ..Self::effect()
-        }
-    }
-
-    fn write(write: Write) -> Self {
-        Self {
-            delta: write.delta(),
-            changes: write.changes,
-            ..Self::effect()
-        }
-    }
-
-    fn effect() -> Self {
-        Self {
-            outcome: Outcome::Effect,
-            changes: Changes::default(),
-            lease: None,
-            auth: Vec::new(),
-            alarm: None,
-            delta: Delta::default(),
-        }
-    }
 }
 
 impl Decision {
@@ -94,22 +54,26 @@ impl Decision {
         }
     }
 
+    /// The change of keys, if it makes a revision.
+    pub(super) fn write(&self) -> Option<&Change> {
+        let Self::Effect(Effect::Write(write) | Effect::Revoke(_, Some(write))) = self else {
+            return None;
+        };
+        Some(write)
+    }
+
     /// The keys that are written or deleted.
     pub(super) fn touched(&self) -> Vec<KeyRange> {
-        let (Self::Effect(Effect::Write(write)) | Self::Effect(Effect::Revoke(_, Some(write)))) =
-            self
-        else {
-            return Vec::new();
-        };
-        let puts = write.changes.puts.iter();
-        let puts = puts.map(|put| KeyRange::single(&put.key));
-        puts.chain(write.changes.deletes.iter().cloned()).collect()
+        self.write().map_or_else(Vec::new, |write| {
+            let puts = write.puts.keys().map(KeyRange::single);
+            puts.chain(write.deletes.iter().cloned()).collect()
+        })
     }
 }
 
 impl Effect {
     /// Changes the state, and says what changed.
-    pub(super) fn apply(self, state: &mut PrimaryState) -> Told {
+    pub(super) fn apply(self, state: &mut PrimaryState) -> (Outcome, Change) {
         match &self {
             Self::Auth(update) if !update.users.is_empty() => {
                 state.former.note_users(&state.auth, &update.users);
@@ -123,54 +87,37 @@ impl Effect {
             | Self::Auth(_)
             | Self::Alarm(_) => state.former.note_other(),
         }
+        if matches!(self, Self::Write(_) | Self::Revoke(_, Some(_))) {
+            state.position.revision.0 += 1;
+        }
+        let (mut outcome, mut change) = (Outcome::Effect, Change::default());
         match self {
-            Self::Write(write) => {
-                write.apply(state);
-                Told::write(write)
-            }
-            Self::Compact(revision) => {
-                state.compact(revision);
-                Told::effect()
-            }
-            Self::Grant(id, ttl) => {
-                state.restore_lease(id, ttl, 0);
-                let mut told = Told::effect();
-                told.lease = Some(LeaseChange::Granted { id, ttl });
-                told.delta.granted.push((id, ttl));
-                told
-            }
+            Self::Write(write) => change = write,
+            Self::Compact(revision) => state.compact(revision),
+            Self::Grant(id, ttl) => change = Change::granting([(id, ttl)]),
             Self::Revoke(id, write) => {
-                let mut told = Told::effect();
-                if let Some(write) = write {
-                    write.apply(state);
-                    told = Told::write(write);
-                }
-                state.remove_lease(id);
-                told.lease = Some(LeaseChange::Revoked { id });
-                told.delta.revoked.push(id);
-                told
+                change = write.unwrap_or_default();
+                change.leases.insert(id, None);
             }
             Self::Remaining(left) => {
                 for (id, remaining) in left {
                     state.set_remaining(id, remaining);
                 }
-                Told::nothing("only the remaining time of leases")
+                outcome = Outcome::None("only the remaining time of leases");
             }
-            Self::Auth(update) => Told {
-                auth: update.apply(&mut state.auth),
-                ..Told::effect()
-            },
-            Self::Alarm(change) => {
-                state.alarms.apply(change);
-                Told {
-                    alarm: Some(change),
-                    ..Told::effect()
-                }
+            Self::Auth(auth) => {
+                // `state.apply` would reset the former records, too.
+                state.auth.apply(&auth);
+                change.auth = Some(auth);
+                return (outcome, change);
             }
+            Self::Alarm(alarm) => state.alarms.apply(alarm),
             Self::MemberStarted => {
                 state.alarms.member_started();
-                Told::nothing(CLUSTER_INFORMATION)
+                outcome = Outcome::None(CLUSTER_INFORMATION);
             }
         }
+        state.apply(&change);
+        (outcome, change)
     }
 }

@@ -1,13 +1,11 @@
 //! What lease requests do.
 
-use bytes::Bytes;
-
+use super::change::Change;
 use super::error::Problem;
 use super::state::{Lease, PrimaryState};
-use super::write::{Write, Writer};
+use super::write::Writer;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use crate::etcd::range::KeyRange;
 
 /// Why a grant is refused.
 ///
@@ -44,24 +42,12 @@ pub(super) fn revoke_refusal(
     }
 }
 
-/// The deletes of the keys attached to a lease; None if there are none. Keys without another live
-/// key between them are one range, so that the end of a large lease stays a small request.
-pub(super) fn deletes(state: &PrimaryState, id: LeaseId) -> Result<Option<Write>, Problem> {
+/// The deletes of the keys attached to a lease; None if there are none.
+pub(super) fn deletes(state: &PrimaryState, id: LeaseId) -> Result<Option<Change>, Problem> {
     let mut writer = Writer::new(state)?;
     let attached = state.lease(id).into_iter().flat_map(Lease::keys);
-    let mut attached = attached.peekable();
-    while let Some(first) = attached.next() {
-        let mut last = first;
-        let from = KeyRange::from(Bytes::copy_from_slice(first));
-        for (live, _) in state.keys_in(&from).skip(1) {
-            match attached.next_if_eq(&live) {
-                Some(next) => last = next,
-                None => break,
-            }
-        }
-        let first = KeyRange::single(&Bytes::copy_from_slice(first));
-        let last = KeyRange::single(&Bytes::copy_from_slice(last));
-        writer.delete(first.hull(&last));
+    for range in state.ranges_of(attached).iter() {
+        writer.delete(range.clone());
     }
     Ok(writer.finish())
 }

@@ -24,16 +24,16 @@
 mod alarm;
 mod auth;
 mod backend;
-mod changes;
+mod change;
 mod class;
 mod compare;
 mod decide;
-mod delta;
 mod digest;
 mod effect;
 mod error;
 mod guard;
 mod lease;
+mod resolved;
 mod rules;
 mod state;
 mod txn;
@@ -43,12 +43,12 @@ mod write;
 mod tests;
 
 pub use crate::etcd::version::Version;
-pub use alarm::{AlarmChange, AlarmParts, Alarms, CLEAR as CLEAR_ALARM};
+pub use alarm::{AlarmParts, Alarms, CLEAR as CLEAR_ALARM};
 pub use auth::{AuthChange, AuthState, FormerParts, Login, Password, Permission, Role, User};
-pub use changes::{Cause, Changes, Disagreement, LeaseChange, Outcome, Put, Resolved, Value};
-pub use delta::{AuthDelta, Delta};
+pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use error::{Error, Problem, ShownKey};
+pub use resolved::{Cause, Disagreement, Outcome, Resolved};
 pub(in crate::pipeline) use rules::{LAST_KNOWN, known_releases};
 pub use rules::{Rules, UnknownVersion};
 pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, Settings};
@@ -57,7 +57,7 @@ use bytes::Bytes;
 
 use crate::pipeline::entry::Entry;
 use decide::decide;
-use effect::{Decision, Told};
+use effect::Decision;
 
 /// What came of an entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,8 +99,8 @@ impl PrimaryState {
         }
         let decided = decide(self, values, entry).map_err(failed)?;
         let before = self.told.clone().unwrap_or_else(|| self.side());
-        let told = match decided.decision {
-            Decision::Nothing(reason) => Told::nothing(reason),
+        let (outcome, mut change) = match decided.decision {
+            Decision::Nothing(reason) => (Outcome::None(reason), Change::default()),
             Decision::Effect(effect) => effect.apply(self),
             Decision::Needs(mut keys) => {
                 keys.extend(values.keys().cloned());
@@ -108,21 +108,21 @@ impl PrimaryState {
             }
         };
         self.position.index = entry.index;
-        let mut delta = told.delta;
-        self.add_side(&mut delta, &told.auth, &before);
+        let now = self.side();
+        if change.auth.is_some() || now.former != before.former {
+            let auth = change.auth.get_or_insert_with(|| self.auth.unchanged());
+            auth.former = self.former.parts();
+        }
+        change.alarms = Some(now.alarms).filter(|alarms| *alarms != before.alarms);
         self.told = None;
         Ok(Resolution::Done(Resolved {
             index: entry.index,
             revision: self.position.revision,
             compact_revision: self.position.compact_revision,
             kind: entry.op.kind(),
-            outcome: told.outcome,
-            changes: told.changes,
-            lease: told.lease,
-            auth: told.auth,
-            alarm: told.alarm,
+            outcome,
+            change,
             disagreement: decided.disagreement,
-            delta,
         }))
     }
 }

@@ -107,15 +107,13 @@ pub struct PrimaryState {
     pub(super) alarms: Alarms,
     /// The release that the settings have the rules of, and others that may apply the next entry.
     pub(super) releases: Option<(Version, Vec<(Version, Rules)>)>,
-    /// What the deltas so far tell of auth and alarms, if that is not what there is: a change of
-    /// rules is told with the next entry.
+    /// The alarms as the ledger has them, while a change of rules waits for the next entry.
     pub(super) told: Option<Side>,
 }
 
 /// See [`PrimaryState::side`].
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Side {
-    pub(super) auth: (bool, u64),
     pub(super) former: u64,
     pub(super) alarms: Alarms,
 }
@@ -359,11 +357,6 @@ impl PrimaryState {
         }
     }
 
-    /// Ends a lease, whose keys are gone by now.
-    pub(super) fn remove_lease(&mut self, id: LeaseId) {
-        self.leases.remove(&id);
-    }
-
     /// Notes what is left of a lease, if that exists.
     pub(super) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
@@ -382,7 +375,6 @@ impl PrimaryState {
     /// The parts of the state that entries change without saying so.
     pub(super) fn side(&self) -> Side {
         Side {
-            auth: (self.auth.is_enabled(), self.auth.revision()),
             former: self.former.changes(),
             alarms: self.alarms.clone(),
         }

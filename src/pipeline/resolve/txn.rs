@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::change::Change;
 use super::compare::{self, Verdict};
 use super::digest::Values;
 use super::error::Problem;
 use super::state::PrimaryState;
-use super::write::{Write, Writer};
+use super::write::Writer;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
@@ -136,7 +137,7 @@ impl Plan<'_> {
     ///
     /// # Errors
     /// [`Problem::Poison`] if members crash on it.
-    pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Write>, Problem> {
+    pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, Problem> {
         let mut writer = Writer::new(state)?;
         for step in &self.steps {
             match step {

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::changes::{Changes, Put, Value};
-use super::delta::Delta;
+use super::change::{Change, Row, Value};
 use super::error::Problem;
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::ids::{LeaseId, Revision};
@@ -30,16 +29,6 @@ struct Written {
     value: Value,
     /// The entry deleted the key at some time before it put it.
     reput: bool,
-}
-
-/// What the writes of one entry come to: exactly one revision.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Write {
-    revision: Revision,
-    pub(super) changes: Changes,
-    /// Of each put in `changes`, in the same order.
-    metas: Vec<KeyMeta>,
-    reputs: Vec<Bytes>,
 }
 
 impl<'a> Writer<'a> {
@@ -106,8 +95,8 @@ impl<'a> Writer<'a> {
         self.deleted.insert(range);
     }
 
-    /// What all of it comes to; None if nothing was changed, which makes no revision.
-    pub(super) fn finish(self) -> Option<Write> {
+    /// The net effect, which may be empty; None if nothing was changed, which makes no revision.
+    pub(super) fn finish(self) -> Option<Change> {
         let Self {
             state,
             revision,
@@ -115,34 +104,21 @@ impl<'a> Writer<'a> {
             deleted,
         } = self;
         let held = |range: &&KeyRange| state.holds_any(range);
-        let deletes: Vec<KeyRange> = deleted.iter().filter(held).cloned().collect();
-        if written.is_empty() && deletes.is_empty() {
+        let mut change = Change::deleting(deleted.iter().filter(held).cloned());
+        if written.is_empty() && change.is_empty() {
             return None;
         }
-        let mut write = Write {
-            revision,
-            changes: Changes {
-                puts: Vec::new(),
-                deletes,
-            },
-            metas: Vec::new(),
-            reputs: Vec::new(),
-        };
         for (key, written) in written {
             if deleted.contains(&key) {
                 continue;
             }
             if written.reput {
-                write.reputs.push(key.clone());
+                change.reputs.push((revision, key.clone()));
             }
-            write.metas.push(written.meta);
-            write.changes.puts.push(Put {
-                key,
-                value: written.value,
-                lease: written.meta.lease,
-            });
+            let (meta, value) = (written.meta, Some(written.value));
+            change.puts.insert(key, Row { meta, value });
         }
-        Some(write)
+        Some(change)
     }
 
     /// The lease of a key that is put without naming one.
@@ -151,34 +127,6 @@ impl<'a> Writer<'a> {
             return Err(LEASE_GONE);
         }
         Ok(current.lease)
-    }
-}
-
-impl Write {
-    /// The same for other copies of the state.
-    pub(super) fn delta(&self) -> Delta {
-        let keys = self.changes.puts.iter().map(|put| put.key.clone());
-        let reputs = self.reputs.iter().cloned();
-        Delta {
-            deletes: self.changes.deletes.clone(),
-            puts: keys.zip(self.metas.iter().copied()).collect(),
-            reputs: reputs.map(|key| (self.revision, key)).collect(),
-            ..Delta::default()
-        }
-    }
-
-    /// Makes the state as it is after the entry.
-    pub(super) fn apply(&self, state: &mut PrimaryState) {
-        for range in &self.changes.deletes {
-            state.remove_keys(range);
-        }
-        for (put, meta) in self.changes.puts.iter().zip(&self.metas) {
-            state.set_key(&put.key, *meta);
-        }
-        for key in &self.reputs {
-            state.restore_reput(self.revision, key);
-        }
-        state.position.revision = self.revision;
     }
 }
 

@@ -125,7 +125,7 @@ impl Effects {
     }
 
     fn keep(&mut self, resolved: &Resolved) {
-        for range in &resolved.changes.deletes {
+        for range in resolved.change.deletes.iter() {
             let (start, end) = range.bounds();
             let bounds = (
                 start.map(Bytes::copy_from_slice),
@@ -134,12 +134,12 @@ impl Effects {
             let gone = self.values.extract_if::<_, (_, _)>(bounds, |_, _| true);
             gone.for_each(drop);
         }
-        for put in &resolved.changes.puts {
-            if let Value::Given(value) = &put.value
-                && self.compared.contains(&put.key)
+        for (key, row) in &resolved.change.puts {
+            if let Some(Value::Given(value)) = &row.value
+                && self.compared.contains(key)
             {
                 // Copies: the entry's buffer is not to be held for them.
-                let key = Bytes::copy_from_slice(&put.key);
+                let key = Bytes::copy_from_slice(key);
                 self.values.insert(key, Bytes::copy_from_slice(value));
             }
         }

@@ -11,7 +11,7 @@ use crate::replica::writer::{Error, Writer};
 ///
 /// # Errors
 /// [`Error::Refused`] if the standby refuses to be read; other failures are waited out.
-pub(super) async fn content_of<S: Standby>(
+pub(in crate::replica) async fn content_of<S: Standby>(
     writer: &mut Writer<S>,
     scope: &Scope,
     settings: Settings,

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! database --read--> Contents --+
-//!                               +--Diff--> Piece, Piece, .. --commit--> standby
+//!                               +--Diff--> Update, Update, .. --commit--> standby
 //! what the standby holds -------+
 //! ```
 //!
 //! - What the standby holds is the ledger's state, or, if there is no ledger to trust, the
 //!   standby's own keys. Where the ledger knows a key with the snapshot's revisions nothing is read
 //!   or written.
-//! - Each piece is a transaction with the checkpoint, which says that a snapshot is being
+//! - Each update is a transaction with the checkpoint, which says that a snapshot is being
 //!   installed, and with its journal. So the ledger keeps saying exactly what the standby holds,
 //!   and after a crash the next installation starts there, with whatever snapshot there is then.
 //! - An aligned standby gets what happened since its revision as it happened, one revision at a
@@ -20,13 +20,13 @@ mod content;
 mod diff;
 mod error;
 mod past;
-mod piece;
 mod progress;
 mod read;
 mod revisions;
 mod run;
 
-pub use diff::{Diff, Tally};
+pub(super) use content::content_of;
+pub use diff::Tally;
 pub use error::Error;
-pub use piece::{Piece, Target};
 pub use progress::{Progress, Stage};
+pub use read::Target;

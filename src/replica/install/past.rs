@@ -19,16 +19,14 @@ pub(super) fn contradiction(
     before: &PrimaryState,
     held: Revision,
 ) -> Option<(Bytes, Revision)> {
-    let mut known = before.keys().peekable();
     let ours = reserved::range();
     let mut old = snapshot
         .iter()
         .zip(digests)
         .filter(|(live, _)| live.modified <= held && !ours.contains(live.key));
     let found = old.find(|(live, digest)| {
-        while known.next_if(|(key, _)| *key < live.key).is_some() {}
-        let same = known.next_if(|(key, _)| *key == live.key);
-        !same.is_some_and(|(_, meta)| is_same(meta, live) && meta.digest == **digest)
+        let same = before.key(live.key);
+        !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)
     });
     found.map(|(live, _)| (Bytes::copy_from_slice(live.key), live.modified))
 }

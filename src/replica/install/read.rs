@@ -1,29 +1,34 @@
-//! Reads a snapshot on a thread of its own, and sends the pieces that are to be written. IO.
+//! Reads a snapshot on a thread of its own, and sends the updates that are to be written. IO.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::diff::{Diff, Tally};
+use super::diff::{Diff, Tally, rest};
 use super::error::Error;
 use super::past::contradiction;
-use super::piece::{Piece, Target};
 use super::revisions;
-use crate::etcd::ids::Revision;
-use crate::pipeline::resolve::{PrimaryState, Settings, ShownKey};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::resolve::{Change, Position, PrimaryState, Settings, ShownKey};
 use crate::pipeline::scope::Scope;
-use crate::replica::{Events, chain};
+use crate::replica::chain;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DbFile};
 
-/// Pieces that are ready before they are written.
-const PIECES_AHEAD: usize = chain::LINKS_MAX;
-/// Operations in a piece. Its keys need no history, so it may be large; beyond this the standby
-/// takes no more of them per second.
-const OPS_MAX: usize = 1_000;
+/// A database to install, with its place in the primary's log and the members there.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Target {
+    pub path: PathBuf,
+    pub index: RaftIndex,
+    pub term: Term,
+    pub voters: Vec<MemberId>,
+    pub learners: Vec<MemberId>,
+}
 
 /// What a snapshot is compared with.
 pub(super) struct Known {
@@ -40,8 +45,8 @@ pub(super) struct Known {
 /// What the reading thread sends.
 pub(super) enum Message {
     Contents { keys: usize, revision: Revision },
-    Piece(Box<Piece>, Tally),
-    End(Box<(Piece, PrimaryState, Tally)>),
+    Update(Box<Update>, Tally),
+    End(Box<(Update, PrimaryState, Tally)>),
 }
 
 /// Starts to read.
@@ -51,7 +56,7 @@ pub(super) fn start(
     settings: Settings,
     bytes_max: usize,
 ) -> (JoinHandle<Result<(), Error>>, mpsc::Receiver<Message>) {
-    let (messages_in, messages) = mpsc::channel(PIECES_AHEAD);
+    let (messages_in, messages) = mpsc::channel(chain::LINKS_MAX);
     let target = target.clone();
     let reading = tokio::task::spawn_blocking(move || {
         read(&target, known, settings, bytes_max, &messages_in)
@@ -95,48 +100,47 @@ fn read(
     let keys = contents.keys.len();
     let revision = contents.revision;
     // The receiver goes away when the standby cannot be written, which it reports itself.
-    if messages
-        .blocking_send(Message::Contents { keys, revision })
-        .is_err()
-    {
-        return Ok(());
-    }
-    let (mut last, mut revisions) = (Piece::default(), 0);
+    let send = |message| messages.blocking_send(message).is_ok();
+    send(Message::Contents { keys, revision });
+    let at = |revision| Position {
+        revision,
+        ..Position::START
+    };
+    let held = at(known.held.unwrap_or_default());
+    let mut last = Update::new(Origin::History, held, Change::default());
+    let mut tally = Tally::default();
     let replays = || known.replays.load(Ordering::Relaxed);
-    if let Some(held) = known.held.filter(|_| replays())
-        && revisions::reach_back(&contents, held)
-    {
-        let before = (&mut known.before, held);
-        last = revisions::replay(&source, &contents, before, &known.scope, |piece| {
-            revisions += 1;
-            let tally = Tally {
-                revisions,
-                ..Tally::default()
-            };
-            let sent = messages.blocking_send(Message::Piece(Box::new(piece), tally));
-            sent.is_ok() && replays()
+    if replays() && revisions::reach_back(&contents, held.revision) {
+        revisions::replay(&source, &contents, &mut known.before, &mut last, |update| {
+            tally.revisions += 1;
+            send(Message::Update(Box::new(update), tally)) && replays()
         })?;
     }
-    // Keys may have come and gone in the revisions that are left out.
-    if last.revision.or(known.held) != Some(revision) {
-        last.events = Events::Mixed;
-    }
-    let told = |tally| Tally { revisions, ..tally };
-    let both = (&contents, &known.before);
-    let mut diff = Diff::new(&source, both, &known.scope, OPS_MAX, bytes_max);
-    while let Some(piece) = diff.next_piece()? {
-        let tally = told(diff.tally());
-        if messages
-            .blocking_send(Message::Piece(Box::new(piece), tally))
-            .is_err()
-        {
-            return Ok(());
-        }
-    }
-    let tally = told(diff.tally());
-    let (end, state) = diff.finish(settings);
-    let piece = last.with_rest(end.rest);
-    let _gone = messages.blocking_send(Message::End(Box::new((piece, state, tally))));
+    let diff = Diff {
+        source: &source,
+        contents: &contents,
+        before: &known.before,
+        scope: &known.scope,
+        bytes_max,
+    };
+    let state = diff.walk(settings, &mut tally, |change, tally| {
+        let update = Update::new(Origin::Difference, at(revision), change);
+        send(Message::Update(Box::new(update), tally));
+    })?;
+    last.change.merge(&rest(&known.before, &state));
+    let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
+    let end = Update {
+        // Keys may have come and gone in the revisions that are left out.
+        is_merged: last.is_merged || last.position.revision != revision,
+        members: Some((ids(&target.voters), ids(&target.learners)).into()),
+        frozen: state.alarms().frozen_by(),
+        ..Update::new(
+            Origin::Installed(target.term),
+            state.position(),
+            last.change,
+        )
+    };
+    send(Message::End(Box::new((end, state, tally))));
     Ok(())
 }
 

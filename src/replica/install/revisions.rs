@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::diff::new_leases;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::pipeline::resolve::{DEFAULT_LEASE_TTL_MIN, Delta, KeyMeta, Lease, PrimaryState};
-use crate::pipeline::scope::Scope;
-use crate::replica::Events;
-use crate::replica::commit::Part as _;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value};
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, Made};
-
-use super::piece::{Piece, Row};
 
 /// So many compacted revisions are written as one, in memory, and the history after them is still
 /// replayed. An old primary lacks a few such when it rejoins: the promotion compacted them.
@@ -24,47 +22,36 @@ pub(super) fn reach_back(contents: &Contents, held: Revision) -> bool {
     contents.compaction.revision().0 <= held.0 + GAP_MAX
 }
 
-/// Sends a piece for each revision after `held`, and brings `before` there, until `send` returns
-/// false. The piece of the snapshot's last revision is returned instead: it goes together with the
-/// end of the installation.
-///
-/// # Errors
-/// If the snapshot is not as etcd writes it.
+/// Applies each revision after that of `last` to `before` and sends it, until `send` returns false.
+/// The snapshot's last revision stays in `last`: it goes together with the end of the installation.
 pub(super) fn replay<S: PageSource + ?Sized>(
     source: &S,
     contents: &Contents,
-    (before, held): (&mut PrimaryState, Revision),
-    scope: &Scope,
-    mut send: impl FnMut(Piece) -> bool,
-) -> Result<Piece, snapshot::Error> {
-    // Keys must find the leases that they are attached to.
-    let mut last = Piece {
-        rest: new_leases(contents, before),
-        ..Piece::default()
-    };
-    before.apply(last.delta());
+    before: &mut PrimaryState,
+    last: &mut Update,
+    mut send: impl FnMut(Update) -> bool,
+) -> Result<(), snapshot::Error> {
+    last.change = new_leases(contents, before);
+    before.apply(&last.change);
+    let (held, compacted) = (last.position.revision, contents.compaction.revision());
+    last.is_merged = held < compacted;
+    let gap = last.is_merged.then(|| gap(source, before, held, compacted));
     let mut goes_on = true;
-    let compacted = contents.compaction.revision();
-    let gap = (held < compacted)
-        .then(|| gap(source, before, held, compacted))
-        .transpose()?;
-    if gap.is_some() {
-        last.events = Events::Mixed;
-    }
-    let mut replay = |made| {
+    let mut replay = |made: Made| {
         if !goes_on {
             return;
         }
-        let piece = piece(made, before, scope);
-        before.apply(piece.delta());
-        last = piece.after(Some(std::mem::take(&mut last)));
-        if last.revision < Some(contents.revision) {
-            goes_on = send(std::mem::take(&mut last));
+        last.position.revision = made.revision;
+        let change = change(made, before);
+        before.apply(&change);
+        last.change.merge(&change);
+        if last.position.revision < contents.revision {
+            let empty = Update::new(Origin::History, last.position, Change::default());
+            goes_on = send(std::mem::replace(last, empty));
         }
     };
-    gap.into_iter().for_each(&mut replay);
-    snapshot::revisions(source, held.max(compacted), replay)?;
-    Ok(last)
+    gap.transpose()?.into_iter().for_each(&mut replay);
+    snapshot::revisions(source, held.max(compacted), replay)
 }
 
 /// The net effect of the revisions after `held` up to `compacted`. A compaction keeps one record of
@@ -92,32 +79,19 @@ fn gap<S: PageSource + ?Sized>(
     })
 }
 
-fn new_leases(contents: &Contents, before: &PrimaryState) -> Delta {
-    let leases = contents.leases.iter().map(|lease| (lease.id, lease.ttl));
-    let is_new = |(id, ttl): &(LeaseId, i64)| before.lease(*id).map(Lease::ttl) != Some(*ttl);
-    Delta {
-        granted: leases.filter(is_new).collect(),
-        ..Delta::default()
-    }
-}
-
-fn piece(made: Made, before: &PrimaryState, scope: &Scope) -> Piece {
-    let mut piece = Piece {
-        revision: Some(made.revision),
-        ..Piece::default()
-    };
+fn change(made: Made, before: &PrimaryState) -> Change {
+    let mut change = Change::default();
     for (key, kept) in made.keys {
-        if scope.contains(&key) {
-            piece.events = Events::Of(made.revision);
-        }
         let Some(kept) = kept else {
-            piece.deletes.push(key);
+            change.delete(KeyRange::single(&key));
             continue;
         };
         // This lease ended before the snapshot was taken, which has no TTL for it. If the standby
         // is promoted before that revision, the key must not stay for ever.
         if kept.lease != LeaseId(0) && before.lease(kept.lease).is_none() {
-            piece.rest.granted.push((kept.lease, DEFAULT_LEASE_TTL_MIN));
+            change
+                .leases
+                .insert(kept.lease, Some(DEFAULT_LEASE_TTL_MIN));
         }
         let meta = KeyMeta {
             created: kept.created,
@@ -126,10 +100,8 @@ fn piece(made: Made, before: &PrimaryState, scope: &Scope) -> Piece {
             lease: kept.lease,
             digest: before.digest_key().digest(&kept.value),
         };
-        let value = scope.contains(&key).then_some(kept.value);
-        piece.rows.push(Row { key, meta, value });
+        let value = Some(Value::Given(kept.value));
+        change.put(key, Row { meta, value });
     }
-    piece.rest.granted.sort_unstable();
-    piece.rest.granted.dedup();
-    piece
+    change
 }

@@ -1,4 +1,4 @@
-//! Writes the pieces of a snapshot as they are read. IO.
+//! Writes the updates of a snapshot as they are read. IO.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,28 +7,34 @@ use std::time::Instant;
 use super::content::content_of;
 use super::diff::Tally;
 use super::error::Error;
-use super::piece::{End, Piece, Target};
 use super::progress::{Progress, Stage};
-use super::read::{Known, Message, start};
+use super::read::{Known, Message, Target, start};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Phase};
 use crate::pipeline::Alignment;
+use crate::pipeline::plan::{Batch, Origin, Update};
 use crate::pipeline::resolve::{Rules, Settings};
 use crate::replica::Replica;
 use crate::replica::chain::LINKS_MAX;
 use crate::replica::standby::{Auth, Leases, Standby};
 
-/// Pieces that are read and not written yet.
+/// Updates that are read and not written yet.
 #[derive(Default)]
 struct Pending {
     /// The snapshot's revision.
     revision: Revision,
     /// Revisions of its history, for the next chain.
-    chain: Vec<Piece>,
-    /// Revisions that the standby is past already: they go with the next piece.
-    merged: Option<Piece>,
+    chain: Vec<Batch>,
+    /// Revisions that the standby is past already: they go with the next update.
+    merged: Vec<Update>,
     /// Cleared to have the rest of the history written as a difference.
     replays: Arc<AtomicBool>,
+}
+
+impl Pending {
+    fn with(&mut self, update: Update) -> Vec<Update> {
+        self.merged.drain(..).chain([update]).collect()
+    }
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
@@ -80,17 +86,21 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                         progress.read = Some(Instant::now());
                     });
                 }
-                Message::Piece(piece, tally) => {
-                    self.install_piece(*piece, &mut pending).await?;
+                Message::Update(update, tally) => {
+                    self.install_update(*update, &mut pending).await?;
                     self.show_install(|progress| progress.tally = tally);
                 }
                 Message::End(end) => {
-                    let (piece, state, tally) = *end;
+                    let (end, state, tally) = *end;
                     self.replay_chain(&mut pending).await?;
-                    let piece = piece.after(pending.merged.take());
                     self.show_install(|progress| progress.tally = tally);
                     self.set_state(state);
-                    self.finish_install(piece, had_auth, &target).await?;
+                    // Before the ledger says so: it keeps no hash, so no later process could do it.
+                    if had_auth || self.state().auth().is_used() {
+                        self.reconcile().await?;
+                    }
+                    self.commit(vec![self.batch(pending.with(end))]).await?;
+                    self.begin_milestones();
                     is_whole = true;
                 }
             }
@@ -135,25 +145,22 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         })
     }
 
-    /// Writes a piece, or keeps it for the next one.
-    async fn install_piece(&mut self, piece: Piece, pending: &mut Pending) -> Result<(), Error> {
-        let mut piece = piece.after(pending.merged.take());
-        let Some(revision) = piece.revision else {
+    /// Writes an update, or keeps it for the next one.
+    async fn install_update(&mut self, update: Update, pending: &mut Pending) -> Result<(), Error> {
+        if update.origin == Origin::Difference {
             self.replay_chain(pending).await?;
-            if !piece.is_empty() {
+            if !update.change.is_empty() {
                 self.show_install(|progress| progress.stage = Stage::Writing);
-                piece.not_before = Some(pending.revision);
-                self.commit(piece).await?;
+                self.commit(vec![self.batch(pending.with(update))]).await?;
             }
-            return Ok(());
-        };
-        if revision.0 <= self.at {
-            pending.merged = Some(piece);
-            return Ok(());
-        }
-        pending.chain.push(piece);
-        if pending.chain.len() == LINKS_MAX {
-            self.replay_chain(pending).await?;
+        } else if update.position.revision.0 <= self.at {
+            pending.merged.push(update);
+        } else {
+            let batch = self.batch(pending.with(update));
+            pending.chain.push(batch);
+            if pending.chain.len() == LINKS_MAX {
+                self.replay_chain(pending).await?;
+            }
         }
         Ok(())
     }
@@ -164,36 +171,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if count == 0 {
             return Ok(());
         }
-        self.commit_all(std::mem::take(&mut pending.chain)).await?;
+        self.commit(std::mem::take(&mut pending.chain)).await?;
         self.show_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
         self.backlog.note(count, started.elapsed(), left);
         if self.must_merge(left).await {
             pending.replays.store(false, Ordering::Relaxed);
         }
-        Ok(())
-    }
-
-    /// Writes what follows all keys.
-    async fn finish_install(
-        &mut self,
-        mut piece: Piece,
-        had_auth: bool,
-        target: &Target,
-    ) -> Result<(), Error> {
-        // Before the ledger says so: it keeps no hash, so nobody could do it later.
-        if had_auth || self.state().auth().is_used() {
-            self.reconcile().await?;
-        }
-        let position = self.state().position();
-        piece.end = Some(End {
-            target: target.clone(),
-            revision: position.revision,
-            compact_revision: position.compact_revision,
-            frozen: self.state().alarms().frozen_by(),
-        });
-        self.commit(piece).await?;
-        self.begin_milestones();
         Ok(())
     }
 

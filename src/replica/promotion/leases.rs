@@ -8,11 +8,10 @@ use super::{Attached, DONE_WITHIN, Promoting};
 use crate::client::Wait;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Step;
-use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::kept::Kept;
-use crate::replica::leased;
+use crate::replica::leased::Attaching;
 use crate::replica::lock::{lease_of, thaw_of};
 use crate::replica::standby::{Failure, Leases, Standby};
 use crate::replica::writer;
@@ -48,8 +47,11 @@ impl<S: Standby> Promoting<S> {
         keys: Vec<(Bytes, LeaseId)>,
     ) -> Result<usize, writer::Error> {
         let step = self.record.step;
-        let missing = leased::put(keys, async |puts| self.note(step, puts).await).await?;
-        Ok(missing.len())
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
+            attaching.settle(self.note(step, puts).await)?;
+        }
+        Ok(attaching.missing.len())
     }
 
     /// Takes the keys off their leases; how many ran out with them.
@@ -115,20 +117,18 @@ impl<S: Standby + Leases> Promoting<S> {
         let count = keys.len();
         let step = self.record.step;
         let mut wait = Wait::new(DONE_WITHIN);
-        let missing = leased::put(keys, async |puts: Vec<Write>| {
-            loop {
-                let written = self.note(step, puts.clone()).await;
-                match &written {
-                    Err(writer::Error::Refused(gone @ Failure::LeaseNotFound(_)))
-                        if wait.again("a lease that ran out", gone).await =>
-                    {
-                        self.grant_leases().await?;
-                    }
-                    _ => return written,
-                }
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
+            let written = self.note(step, puts).await;
+            if let Err(writer::Error::Refused(gone @ Failure::LeaseNotFound(_))) = &written
+                && wait.again("a lease that ran out", gone).await
+            {
+                self.grant_leases().await?;
+                continue;
             }
-        });
-        let missing = missing.await?.len();
+            attaching.settle(written)?;
+        }
+        let missing = attaching.missing.len();
         self.note(Step::Attached, Vec::new()).await?;
         Ok(Attached {
             leases: self.state.leases().len(),

@@ -11,9 +11,10 @@ use bytes::Bytes;
 
 use super::Promoting;
 use crate::etcd::ids::LeaseId;
+use crate::replica::leased::Attaching;
 use crate::replica::moved::Moved;
 use crate::replica::standby::Standby;
-use crate::replica::{leased, writer};
+use crate::replica::writer;
 
 /// Keys that get a revision each, in about a second. More are written together, and compacted away
 /// with the merged revisions: then every watch is told.
@@ -57,12 +58,13 @@ impl<S: Standby> Promoting<S> {
         at: i64,
     ) -> Result<(), writer::Error> {
         let (step, last) = (self.record.step, self.record.checkpoint.revision);
-        let touching = leased::put(keys, async |puts| {
+        let mut attaching = Attaching::new(keys);
+        while let Some(puts) = attaching.next_puts() {
             let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
             self.record.checkpoint.note_merged(last, next);
-            self.note(step, puts).await
-        });
-        touching.await.map(drop)
+            attaching.settle(self.note(step, puts).await)?;
+        }
+        Ok(())
     }
 
     /// Compacts the standby past its merged revisions, unless raising its revision has done that;

@@ -12,9 +12,9 @@ use crate::etcd::pb::etcdpb::compare::TargetUnion;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::{Nested, Write};
+use crate::pipeline::plan::{Nested, Put, Write};
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Put, Value};
+use crate::pipeline::resolve::Value;
 
 /// For the header with the user, and numbers that grow.
 const MARGIN_BYTES: usize = 1 << 10;

@@ -16,7 +16,7 @@ use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Delta, Rules};
+use crate::pipeline::resolve::{Change, Rules};
 use crate::replica::install::{Tally, Target};
 use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Rejoining, Shown, take_user_back};
@@ -140,10 +140,7 @@ impl Options {
             "took {} off leases that nobody renews there",
             counted(count, "key")
         ));
-        state.apply(Delta {
-            deletes: gone.iter().map(KeyRange::single).collect(),
-            ..Delta::default()
-        });
+        state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
         steps.done("it is a standby now, and knows what it holds".to_owned());
         Ok(())

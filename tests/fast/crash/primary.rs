@@ -139,19 +139,19 @@ impl Primary {
         let resolved = resolve(&mut after, committed);
         history.revision = resolved.revision.0;
         let mut sub = 0;
-        for range in &resolved.changes.deletes {
+        for range in resolved.change.deletes.iter() {
             for key in keys_in(&after.content, range) {
                 after.content.remove(&key);
                 history.delete(&key, &mut sub);
             }
         }
-        for put in &resolved.changes.puts {
-            let value = match &put.value {
+        for (key, row) in &resolved.change.puts {
+            let value = match row.value.as_ref().unwrap() {
                 Value::Given(value) => value.clone(),
-                Value::Kept => after.content[&put.key].clone(),
+                Value::Kept => after.content[key].clone(),
             };
-            after.content.insert(put.key.clone(), value.clone());
-            history.put(&put.key, value.to_vec(), put.lease.0, &mut sub);
+            after.content.insert(key.clone(), value.clone());
+            history.put(key, value.to_vec(), row.meta.lease.0, &mut sub);
         }
         let compacted = after.state.position().compact_revision.0;
         history.scheduled = Some(compacted).filter(|revision| *revision > 0);

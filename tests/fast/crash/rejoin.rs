@@ -7,7 +7,7 @@ use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::exit::Fatal;
 use etcd_syncer::ledger::checkpoint::{Basis, Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::pipeline::resolve::{Delta, DigestKey, KeyMeta, Position, PrimaryState};
+use etcd_syncer::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, PrimaryState};
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replica::Rejoining;
 
@@ -92,10 +92,7 @@ async fn rejoin(way: &Way) -> Result<(), Fatal> {
     let mut rejoining = Rejoining::begin(way.clone(), STREAM, wanted).await?;
     let gone = rejoining.detach(leased).await?;
     assert_eq!(gone, [GONE]);
-    state.apply(Delta {
-        deletes: gone.iter().map(KeyRange::single).collect(),
-        ..Delta::default()
-    });
+    state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
     Ok(rejoining.finish(&state).await?)
 }
 

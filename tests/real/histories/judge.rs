@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::pipeline::entry::{self, Committed, Entry, Header};
 use etcd_syncer::pipeline::resolve::{
-    Changes, DigestKey, Outcome, Position, PrimaryState, Problem, Resolution, Resolved, Rules,
+    Change, DigestKey, Outcome, Position, PrimaryState, Problem, Resolution, Resolved, Rules,
     Settings, Value, Values, Version,
 };
 
@@ -197,13 +197,13 @@ impl Judge {
         let revision = resolved.revision.0;
         let step = revision - before.revision.0;
         ensure!((0..=1).contains(&step), "{entry:?} made {step} revisions");
-        let Changes { puts, deletes } = &resolved.changes;
+        let Change { puts, deletes, .. } = &resolved.change;
         ensure!(
-            step == 1 || resolved.changes.is_empty(),
+            step == 1 || !resolved.change.has_keys(),
             "{entry:?} changed keys at no revision"
         );
         let mut touched = BTreeMap::new();
-        for range in deletes {
+        for range in deletes.iter() {
             let gone: Vec<Bytes> = self
                 .values
                 .keys()
@@ -216,14 +216,14 @@ impl Judge {
                 touched.insert(key, None);
             }
         }
-        for put in puts {
-            if let Value::Given(value) = &put.value {
-                self.values.insert(put.key.clone(), value.clone());
+        for (key, row) in puts {
+            if let Some(Value::Given(value)) = &row.value {
+                self.values.insert(key.clone(), value.clone());
             }
-            let value = self.values.get(&put.key);
+            let value = self.values.get(key);
             let value = value.with_context(|| format!("{entry:?} keeps a value it lacks"))?;
-            let meta = self.state.key(&put.key).context("a put key is not there")?;
-            ensure!(put.lease == meta.lease, "{entry:?}: two leases");
+            let meta = self.state.key(key).context("a put key is not there")?;
+            ensure!(row.meta.lease == meta.lease, "{entry:?}: two leases");
             let kv = Kv {
                 created: meta.created.0,
                 modified: meta.modified.0,
@@ -232,7 +232,7 @@ impl Judge {
                 value: value.clone(),
             };
             ensure!(
-                touched.insert(put.key.clone(), Some(kv)).is_none(),
+                touched.insert(key.clone(), Some(kv)).is_none(),
                 "{entry:?}: twice"
             );
         }

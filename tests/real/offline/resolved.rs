@@ -61,12 +61,12 @@ impl Content {
             if let Some(members) = members {
                 effects.set_voters(members.voters.len());
             }
-            for range in &resolved.changes.deletes {
+            for range in resolved.change.deletes.iter() {
                 values.retain(|key, _| !range.contains(key));
             }
-            for put in resolved.changes.puts {
-                if let Value::Given(value) = put.value {
-                    values.insert(put.key.to_vec(), value.to_vec());
+            for (key, row) in resolved.change.puts {
+                if let Some(Value::Given(value)) = row.value {
+                    values.insert(key.to_vec(), value.to_vec());
                 }
             }
         }

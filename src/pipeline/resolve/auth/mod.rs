@@ -1,5 +1,6 @@
 //! Users, roles and what they may do, as the primary's auth store holds and judges them.
 
+mod change;
 mod former;
 mod interval;
 mod order;
@@ -11,11 +12,12 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
+pub use change::AuthChange;
 pub use former::FormerParts;
 pub(super) use former::FormerRecords;
 pub(super) use permitted::{Access, Refusal, Right};
-pub(super) use requests::{AdminRequest, AuthUpdate, decide};
-pub use state::{AuthChange, AuthState, Login, Password, Permission, Role, User};
+pub(super) use requests::{AdminRequest, decide};
+pub use state::{AuthState, Login, Password, Permission, Role, User};
 
 /// The user and the role that auth cannot be enabled without, and that may do everything.
 const ROOT: &str = "root";

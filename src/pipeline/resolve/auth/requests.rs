@@ -3,11 +3,10 @@
 //! # Source
 //! etcd `auth/store.go`, 3.4 to 3.7.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
-use super::state::{AuthChange, AuthState, Login, Password, Permission, Role, User};
+use super::change::AuthChange;
+use super::state::{AuthState, Login, Password, Permission, Role, User};
 use super::{ROOT, order};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
@@ -31,20 +30,8 @@ pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
     RevokePermission(&'a etcdpb::AuthRoleRevokePermissionRequest),
 }
 
-/// What a request changes: whole users and roles as they are afterwards, None for gone.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::pipeline::resolve) struct AuthUpdate {
-    enabled: Option<bool>,
-    /// Enabling alone leaves the auth revision as it is.
-    keeps_revision: bool,
-    pub(in crate::pipeline::resolve) users: BTreeMap<String, Option<User>>,
-    roles: BTreeMap<String, Option<Role>>,
-    /// The same for whoever brings another store in line.
-    pub(in crate::pipeline::resolve) changes: Vec<AuthChange>,
-}
-
 /// What a request does, or why it does nothing.
-pub(in crate::pipeline::resolve) type Decided = Result<Result<AuthUpdate, &'static str>, Problem>;
+pub(in crate::pipeline::resolve) type Decided = Result<Result<AuthChange, &'static str>, Problem>;
 
 /// Decides a request that changes the auth store.
 pub(in crate::pipeline::resolve) fn decide(
@@ -70,50 +57,28 @@ pub(in crate::pipeline::resolve) fn decide(
     }
 }
 
-impl AuthUpdate {
-    fn of(change: AuthChange) -> Self {
-        Self {
-            changes: vec![change],
-            ..Self::default()
-        }
-    }
-
-    fn with_user(mut self, name: &str, user: Option<User>) -> Self {
-        self.users.insert(name.to_owned(), user);
-        self
-    }
-
-    fn with_role(mut self, name: &str, role: Option<Role>) -> Self {
-        self.roles.insert(name.to_owned(), role);
-        self
-    }
-
-    /// Makes the store as it is after the request.
-    pub(in crate::pipeline::resolve) fn apply(self, auth: &mut AuthState) -> Vec<AuthChange> {
-        if let Some(enabled) = self.enabled {
-            auth.enabled = enabled;
-        }
-        if !self.keeps_revision {
-            // Not at its end: that is refused when the request is decided.
-            auth.revision += 1;
-        }
-        for (name, user) in self.users {
-            match user {
-                Some(user) => auth.users.insert(name, user),
-                None => auth.users.remove(&name),
-            };
-        }
-        for (name, role) in self.roles {
-            match role {
-                Some(role) => auth.roles.insert(name, role),
-                None => auth.roles.remove(&name),
-            };
-        }
-        self.changes
+fn next_revision(auth: &AuthState) -> AuthChange {
+    AuthChange {
+        revision: auth.revision + 1,
+        ..auth.unchanged()
     }
 }
 
-fn enable(auth: &AuthState) -> Result<AuthUpdate, &'static str> {
+fn set_user(auth: &AuthState, name: &str, user: Option<User>) -> AuthChange {
+    AuthChange {
+        users: [(name.to_owned(), user)].into(),
+        ..next_revision(auth)
+    }
+}
+
+fn set_role(auth: &AuthState, name: &str, role: Option<Role>) -> AuthChange {
+    AuthChange {
+        roles: [(name.to_owned(), role)].into(),
+        ..next_revision(auth)
+    }
+}
+
+fn enable(auth: &AuthState) -> Result<AuthChange, &'static str> {
     if auth.enabled {
         return Err("auth is enabled already");
     }
@@ -121,20 +86,22 @@ fn enable(auth: &AuthState) -> Result<AuthUpdate, &'static str> {
     if !root.is_root() {
         return Err("root user does not have root role");
     }
-    Ok(AuthUpdate {
-        enabled: Some(true),
-        keeps_revision: true,
-        ..AuthUpdate::of(AuthChange::Enabled)
+    // The only change that leaves the auth revision as it is.
+    Ok(AuthChange {
+        enabled: true,
+        toggles: true,
+        ..auth.unchanged()
     })
 }
 
-fn disable(auth: &AuthState) -> Result<AuthUpdate, &'static str> {
+fn disable(auth: &AuthState) -> Result<AuthChange, &'static str> {
     if !auth.enabled {
         return Err("auth is disabled already");
     }
-    Ok(AuthUpdate {
-        enabled: Some(false),
-        ..AuthUpdate::of(AuthChange::Disabled)
+    Ok(AuthChange {
+        enabled: false,
+        toggles: true,
+        ..next_revision(auth)
     })
 }
 
@@ -160,17 +127,12 @@ fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddReques
     let Some(password) = password else {
         return Ok(Err(NO_HASH));
     };
-    let update = AuthUpdate::of(AuthChange::UserAdded {
-        name: name.clone(),
-        login,
-        password: password.clone(),
-    });
     let user = User {
         password,
         login,
         roles: Vec::new(),
     };
-    Ok(Ok(update.with_user(name, Some(user))))
+    Ok(Ok(set_user(auth, name, Some(user))))
 }
 
 fn change_password(
@@ -195,15 +157,11 @@ fn change_password(
     let Some(password) = password else {
         return Ok(Err(NO_HASH));
     };
-    let update = AuthUpdate::of(AuthChange::PasswordChanged {
-        name: name.clone(),
-        password: password.clone(),
-    });
     let user = User {
         password,
         ..user.clone()
     };
-    Ok(Ok(update.with_user(name, Some(user))))
+    Ok(Ok(set_user(auth, name, Some(user))))
 }
 
 /// The password that a request sets; None if its hash cannot be read.
@@ -221,18 +179,17 @@ fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Option<Password>
     Ok(Some(Password::Clear(Secret::new(clear))))
 }
 
-fn delete_user(auth: &AuthState, name: &str) -> Result<AuthUpdate, &'static str> {
+fn delete_user(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
     if auth.enabled && name == ROOT {
         return Err(INVALID);
     }
     if !auth.users.contains_key(name) {
         return Err(NO_USER);
     }
-    let name_owned = name.to_owned();
-    Ok(AuthUpdate::of(AuthChange::UserDeleted { name: name_owned }).with_user(name, None))
+    Ok(set_user(auth, name, None))
 }
 
-fn grant_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthUpdate, &'static str> {
+fn grant_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthChange, &'static str> {
     let user = auth.users.get(name).ok_or(NO_USER)?;
     if role != ROOT && !auth.roles.contains_key(role) {
         return Err(NO_ROLE);
@@ -243,16 +200,16 @@ fn grant_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthUpdate, &'
     let mut user = user.clone();
     user.roles.push(role.to_owned());
     user.roles.sort();
-    Ok(with_roles_of(AuthUpdate::default(), name, user))
+    Ok(set_user(auth, name, Some(user)))
 }
 
-fn revoke_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthUpdate, &'static str> {
+fn revoke_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthChange, &'static str> {
     if auth.enabled && name == ROOT && role == ROOT {
         return Err(INVALID);
     }
     let user = auth.users.get(name).ok_or(NO_USER)?;
     let user = without_role(user, role).ok_or("role is not granted")?;
-    Ok(with_roles_of(AuthUpdate::default(), name, user))
+    Ok(set_user(auth, name, Some(user)))
 }
 
 /// The user without the role; None if it does not hold it.
@@ -263,41 +220,27 @@ fn without_role(user: &User, role: &str) -> Option<User> {
     (user.roles.len() < before).then_some(user)
 }
 
-fn with_roles_of(mut update: AuthUpdate, name: &str, user: User) -> AuthUpdate {
-    update.changes.push(AuthChange::UserRoles {
-        name: name.to_owned(),
-        roles: user.roles.clone(),
-    });
-    update.with_user(name, Some(user))
-}
-
-fn add_role(auth: &AuthState, name: &str) -> Result<AuthUpdate, &'static str> {
+fn add_role(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
     if name.is_empty() {
         return Err("role name is empty");
     }
     if auth.roles.contains_key(name) {
         return Err("role name already exists");
     }
-    let change = AuthChange::RoleAdded {
-        name: name.to_owned(),
-    };
-    Ok(AuthUpdate::of(change).with_role(name, Some(Role::default())))
+    Ok(set_role(auth, name, Some(Role::default())))
 }
 
-fn delete_role(auth: &AuthState, name: &str) -> Result<AuthUpdate, &'static str> {
+fn delete_role(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
     if auth.enabled && name == ROOT {
         return Err(INVALID);
     }
     if !auth.roles.contains_key(name) {
         return Err(NO_ROLE);
     }
-    let change = AuthChange::RoleDeleted {
-        name: name.to_owned(),
-    };
-    let mut update = AuthUpdate::of(change).with_role(name, None);
+    let mut update = set_role(auth, name, None);
     for (holder, user) in &auth.users {
         if let Some(user) = without_role(user, name) {
-            update = with_roles_of(update, holder, user);
+            update.users.insert(holder.clone(), Some(user));
         }
     }
     Ok(update)
@@ -331,7 +274,7 @@ fn grant_permission(
         range_end: Bytes::copy_from_slice(&perm.range_end),
     };
     order::grant(&mut role, permission)?;
-    Ok(Ok(with_permissions_of(&request.name, role)))
+    Ok(Ok(set_role(auth, &request.name, Some(role))))
 }
 
 fn is_valid_range(key: &Bytes, range_end: &Bytes) -> bool {
@@ -341,20 +284,12 @@ fn is_valid_range(key: &Bytes, range_end: &Bytes) -> bool {
 fn revoke_permission(
     auth: &AuthState,
     request: &etcdpb::AuthRoleRevokePermissionRequest,
-) -> Result<AuthUpdate, &'static str> {
+) -> Result<AuthChange, &'static str> {
     let mut role = auth.roles.get(&request.role).ok_or(NO_ROLE)?.clone();
     if !order::revoke(&mut role, &request.key, &request.range_end) {
         return Err("permission is not granted to the role");
     }
-    Ok(with_permissions_of(&request.role, role))
-}
-
-fn with_permissions_of(name: &str, role: Role) -> AuthUpdate {
-    let change = AuthChange::RolePermissions {
-        name: name.to_owned(),
-        permissions: role.permissions.clone(),
-    };
-    AuthUpdate::of(change).with_role(name, Some(role))
+    Ok(set_role(auth, &request.role, Some(role)))
 }
 
 /// What bcrypt takes; newer builds refuse more, older ones cut it off.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::ROOT;
 use crate::etcd::secret::Secret;
-use crate::pipeline::resolve::delta::AuthDelta;
 use crate::pipeline::resolve::digest::DigestKey;
 
 /// Users, roles, whether they matter, and how often they changed.
@@ -45,24 +44,6 @@ impl AuthState {
     /// Adds or replaces a role.
     pub fn insert_role(&mut self, name: String, role: Role) {
         self.roles.insert(name, role);
-    }
-
-    /// Brings users and roles forward.
-    pub(in crate::pipeline::resolve) fn take_in(&mut self, delta: AuthDelta) {
-        self.enabled = delta.enabled;
-        self.revision = delta.revision;
-        for (name, user) in delta.users {
-            match user {
-                Some(user) => self.users.insert(name, user),
-                None => self.users.remove(&name),
-            };
-        }
-        for (name, role) in delta.roles {
-            match role {
-                Some(role) => self.roles.insert(name, role),
-                None => self.roles.remove(&name),
-            };
-        }
     }
 
     /// True if anything about it was ever changed.
@@ -232,35 +213,4 @@ pub struct Permission {
     pub key: Bytes,
     /// As in requests: empty for one key, one zero byte for no end.
     pub range_end: Bytes,
-}
-
-/// What an entry changed in the auth store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields are names, passwords and logins")]
-pub enum AuthChange {
-    /// Requests are checked from now on.
-    Enabled,
-    /// Requests are not checked any more.
-    Disabled,
-    /// A user without roles exists now.
-    UserAdded {
-        name: String,
-        login: Login,
-        password: Password,
-    },
-    /// A user is gone.
-    UserDeleted { name: String },
-    /// A user has another password.
-    PasswordChanged { name: String, password: Password },
-    /// A user has these roles now, ascending.
-    UserRoles { name: String, roles: Vec<String> },
-    /// A role without permissions exists now.
-    RoleAdded { name: String },
-    /// A role is gone; the users that had it follow.
-    RoleDeleted { name: String },
-    /// A role has these permissions now.
-    RolePermissions {
-        name: String,
-        permissions: Vec<Permission>,
-    },
 }

@@ -76,7 +76,14 @@ fn the_set_of_alarms_follows_the_requests() {
     let mut f = new("3.6.14");
     let (member, kind) = (MemberId(1), NO_SPACE);
     let resolved = f.done(raise(1, NO_SPACE));
-    assert_eq!(resolved.alarm, Some(AlarmChange::Raised { member, kind }));
+    assert!(
+        resolved
+            .change
+            .alarms
+            .unwrap()
+            .raised()
+            .eq([(member, kind)])
+    );
     assert_eq!(resolved.outcome, Outcome::Effect);
     f.nothing(raise(1, NO_SPACE), "alarm is raised already");
     f.nothing(clear(2, NO_SPACE), "alarm is not raised");
@@ -88,7 +95,14 @@ fn the_set_of_alarms_follows_the_requests() {
     let raised: Vec<_> = f.state.alarms().raised().collect();
     assert_eq!(raised, [(MemberId(1), 1), (MemberId(2), 1)]);
     let resolved = f.done(clear(1, NO_SPACE));
-    assert_eq!(resolved.alarm, Some(AlarmChange::Cleared { member, kind }));
+    assert!(
+        resolved
+            .change
+            .alarms
+            .unwrap()
+            .raised()
+            .eq([(MemberId(2), kind)])
+    );
     f.nothing(put_op(), "no space alarm");
     f.done(clear(2, NO_SPACE));
     f.changes(put_op());
@@ -217,7 +231,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     f.done(raise(1, NO_SPACE));
     // Not checked any more; a member that had started since would refuse it.
     let resolved = f.done(Op::DeleteRange(delete("a", "")));
-    assert_eq!(resolved.changes, deletes(vec![single("a")]));
+    assert_eq!(resolved.keys(), deletes(vec![single("a")]));
     let disagreement = |keys| {
         Some(Disagreement {
             cause: Cause::AlarmLayers,

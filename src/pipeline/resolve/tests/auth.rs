@@ -69,16 +69,72 @@ fn hash(of: &'static str) -> Password {
     Password::Hash(Secret::new(of))
 }
 
-fn user_added(name: &str, login: Login, password: Password) -> AuthChange {
-    AuthChange::UserAdded {
+#[derive(Debug, PartialEq)]
+enum Edit {
+    Disabled,
+    UserAdded {
+        name: String,
+        login: Login,
+        password: Password,
+    },
+    UserDeleted {
+        name: String,
+    },
+    PasswordChanged {
+        name: String,
+        password: Password,
+    },
+    UserRoles {
+        name: String,
+        roles: Vec<String>,
+    },
+    RoleAdded {
+        name: String,
+    },
+    RoleDeleted {
+        name: String,
+    },
+    RolePermissions {
+        permissions: Vec<Permission>,
+    },
+}
+
+/// The change of an entry, told as its difference from the previous state.
+fn edits(before: &AuthState, resolved: Resolved) -> Vec<Edit> {
+    let change = resolved.change.auth.unwrap_or_default();
+    let roles = change.roles.into_iter().map(|(name, role)| match role {
+        None => Edit::RoleDeleted { name },
+        Some(_) if !before.roles().contains_key(&name) => Edit::RoleAdded { name },
+        Some(role) => Edit::RolePermissions {
+            permissions: role.permissions().to_vec(),
+        },
+    });
+    let users =
+        change
+            .users
+            .into_iter()
+            .map(|(name, user)| match (before.users().get(&name), user) {
+                (_, None) => Edit::UserDeleted { name },
+                (None, Some(user)) => user_added(&name, user.login, user.password),
+                (Some(old), Some(User { roles, .. })) if old.roles != roles => {
+                    Edit::UserRoles { name, roles }
+                }
+                (Some(_), Some(User { password, .. })) => Edit::PasswordChanged { name, password },
+            });
+    let disabled = (change.toggles && !change.enabled).then_some(Edit::Disabled);
+    roles.chain(users).chain(disabled).collect()
+}
+
+fn user_added(name: &str, login: Login, password: Password) -> Edit {
+    Edit::UserAdded {
         name: name.into(),
         login,
         password,
     }
 }
 
-fn user_roles(name: &str, roles: &[&str]) -> AuthChange {
-    AuthChange::UserRoles {
+fn user_roles(name: &str, roles: &[&str]) -> Edit {
+    Edit::UserRoles {
         name: name.into(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
     }
@@ -90,15 +146,15 @@ const BOTH: i32 = 2;
 
 impl Fixture {
     /// The changes of an op that raises the auth revision.
-    fn auth_changes(&mut self, op: Op) -> Vec<AuthChange> {
-        let auth_revision = self.state.auth().revision();
+    fn auth_changes(&mut self, op: Op) -> Vec<Edit> {
+        let before = self.state.auth().clone();
         let revision = self.state.position().revision;
         let resolved = self.done(op);
         assert_eq!(resolved.outcome, Outcome::Effect);
         assert_eq!(resolved.revision, revision);
-        assert!(resolved.changes.is_empty());
-        assert_eq!(self.state.auth().revision(), auth_revision + 1);
-        resolved.auth
+        assert!(resolved.keys().is_empty());
+        assert_eq!(self.state.auth().revision(), before.revision() + 1);
+        edits(&before, resolved)
     }
 
     /// Further entries come from this user, with the auth revision of now.
@@ -125,7 +181,13 @@ impl Fixture {
         ] {
             f.auth_changes(op);
         }
-        assert_eq!(f.done(Op::AuthEnable).auth, [AuthChange::Enabled]);
+        assert_eq!(
+            f.done(Op::AuthEnable)
+                .change
+                .auth
+                .map(|auth| (auth.enabled, auth.toggles)),
+            Some((true, true))
+        );
         f.login("u");
         f
     }
@@ -148,7 +210,7 @@ fn users_and_roles_change_as_asked() {
     f.nothing(add_user("x", "a"), "password hash cannot be read");
     assert_eq!(
         f.auth_changes(change_password("u", "", "aGkh")),
-        [AuthChange::PasswordChanged {
+        [Edit::PasswordChanged {
             name: name(),
             password: hash("hi!")
         }]
@@ -163,7 +225,7 @@ fn users_and_roles_change_as_asked() {
 
     assert_eq!(
         f.auth_changes(add_role("r")),
-        [AuthChange::RoleAdded { name: "r".into() }]
+        [Edit::RoleAdded { name: "r".into() }]
     );
     f.nothing(add_role("r"), "role name already exists");
     f.nothing(add_role(""), "role name is empty");
@@ -196,7 +258,7 @@ fn users_and_roles_change_as_asked() {
     assert_eq!(
         f.auth_changes(delete_role("r")),
         [
-            AuthChange::RoleDeleted { name: "r".into() },
+            Edit::RoleDeleted { name: "r".into() },
             user_roles("u", &["a"]),
             user_roles("v", &[]),
         ]
@@ -204,7 +266,7 @@ fn users_and_roles_change_as_asked() {
     f.nothing(delete_role("r"), "role name not found");
     assert_eq!(
         f.auth_changes(delete_user("u")),
-        [AuthChange::UserDeleted { name: name() }]
+        [Edit::UserDeleted { name: name() }]
     );
     f.nothing(delete_user("u"), "user name not found");
 }
@@ -215,7 +277,7 @@ fn permissions_change_as_asked() {
     f.auth_changes(add_role("r"));
     let permissions = |f: &mut Fixture, op| {
         let changes = f.auth_changes(op);
-        let [AuthChange::RolePermissions { permissions, .. }] = changes.as_slice() else {
+        let [Edit::RolePermissions { permissions, .. }] = changes.as_slice() else {
             panic!("{changes:?}");
         };
         let short = permissions.iter().map(|p| (p.kind, p.key.clone()));
@@ -271,7 +333,13 @@ fn auth_is_enabled_only_with_a_root() {
     f.nothing(Op::AuthEnable, "root user does not have root role");
     f.auth_changes(grant_role("root", "root"));
     let before = f.state.auth().revision();
-    assert_eq!(f.done(Op::AuthEnable).auth, [AuthChange::Enabled]);
+    assert_eq!(
+        f.done(Op::AuthEnable)
+            .change
+            .auth
+            .map(|auth| (auth.enabled, auth.toggles)),
+        Some((true, true))
+    );
     assert_eq!(
         f.state.auth().revision(),
         before,
@@ -288,7 +356,7 @@ fn auth_is_enabled_only_with_a_root() {
     ] {
         f.nothing(op, "invalid auth management");
     }
-    assert_eq!(f.auth_changes(Op::AuthDisable), [AuthChange::Disabled]);
+    assert_eq!(f.auth_changes(Op::AuthDisable), [Edit::Disabled]);
     f.header = Header::default();
     f.auth_changes(delete_role("root"));
     f.auth_changes(delete_user("root"));
@@ -675,14 +743,15 @@ fn changing_a_password_depends_on_how_the_user_was_made() {
         };
         auth.insert_user("u".into(), user);
         f.state.restore_auth(auth);
+        let before = f.state.auth().clone();
         match f.try_with(op, &Values::default()) {
-            Ok(Resolution::Done(resolved)) => Ok(resolved.auth),
+            Ok(Resolution::Done(resolved)) => Ok(edits(&before, resolved)),
             Ok(Resolution::NeedsValues(keys)) => panic!("{keys:?}"),
             Err(problem) => Err(problem),
         }
     };
     let to = |password| {
-        Ok(vec![AuthChange::PasswordChanged {
+        Ok(vec![Edit::PasswordChanged {
             name: "u".into(),
             password,
         }])
@@ -773,7 +842,7 @@ fn a_former_record_needs_others_written_around_the_change() {
     for _ in 0..19_998 {
         f.changes(Op::Put(put("k1", "")));
     }
-    let told = f.done(Op::Put(put("k1", ""))).delta.auth.unwrap().former;
+    let told = f.done(Op::Put(put("k1", ""))).change.auth.unwrap().former;
     assert!(told.users.is_empty() && told.first.is_none(), "{told:?}");
     f.denied(add_role("x"));
 }
@@ -795,12 +864,12 @@ fn a_former_record_outlives_a_restart() {
     let mut f = former_root("3.5.33");
     f.login("root");
     let mut restored = f.state.clone();
-    let delta = f.done(add_user("b", "")).delta;
+    let change = f.done(add_user("b", "")).change;
     restored.restore_position(f.state.position());
     f.state = restored;
     f.login("u");
     f.denied(add_role("x"));
-    f.state.apply(delta);
+    f.state.apply(&change);
     f.login("u");
     assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
 }

@@ -3,6 +3,34 @@
 use super::*;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::Put;
+
+/// The keys of a change, without their revisions.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Keys {
+    pub(super) puts: Vec<Put>,
+    pub(super) deletes: Vec<KeyRange>,
+}
+
+impl Keys {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Resolved {
+    pub(super) fn keys(&self) -> Keys {
+        let puts = self.change.puts.iter().map(|(key, row)| Put {
+            key: key.clone(),
+            value: row.value.clone().unwrap(),
+            lease: row.meta.lease,
+        });
+        Keys {
+            puts: puts.collect(),
+            deletes: self.change.deletes.iter().cloned().collect(),
+        }
+    }
+}
 
 pub(super) struct Fixture {
     pub(super) state: PrimaryState,
@@ -60,24 +88,23 @@ impl Fixture {
             compact_revision: before.compact_revision,
             kind,
             outcome: Outcome::None(reason),
-            changes: Changes::default(),
-            lease: None,
-            auth: vec![],
-            alarm: None,
             disagreement: None,
-            delta: resolved.delta.clone(),
+            change: Change {
+                alarms: resolved.change.alarms.clone(),
+                ..Change::default()
+            },
         };
         assert_eq!(resolved, expected);
     }
 
     /// The net changes of an op that makes a revision.
-    pub(super) fn changes(&mut self, op: Op) -> Changes {
+    pub(super) fn changes(&mut self, op: Op) -> Keys {
         let before = self.state.position().revision;
         let resolved = self.done(op);
         assert_eq!(resolved.outcome, Outcome::Effect);
         assert_eq!(resolved.revision.0, before.0 + 1);
-        assert_eq!(resolved.lease, None);
-        resolved.changes
+        assert!(resolved.change.leases.is_empty());
+        resolved.keys()
     }
 
     /// Created, modified, version and lease of a key.
@@ -130,15 +157,15 @@ pub(super) fn between(start: &'static [u8], end: &'static [u8]) -> KeyRange {
     KeyRange::between(start.into(), end.into()).expect("not empty")
 }
 
-pub(super) fn puts(puts: Vec<Put>) -> Changes {
-    Changes {
+pub(super) fn puts(puts: Vec<Put>) -> Keys {
+    Keys {
         puts,
         deletes: vec![],
     }
 }
 
-pub(super) fn deletes(deletes: Vec<KeyRange>) -> Changes {
-    Changes {
+pub(super) fn deletes(deletes: Vec<KeyRange>) -> Keys {
+    Keys {
         puts: vec![],
         deletes,
     }

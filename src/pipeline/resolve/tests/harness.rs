@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::model::{Crash, Model};
 use super::*;
 use crate::etcd::ids::{LeaseId, Revision};
-use crate::etcd::range::KeyRange;
 
 #[derive(Clone)]
 pub(super) struct Trio {
@@ -146,40 +145,35 @@ pub(super) fn resolve(
 
 /// Asserts what holds for every outcome.
 pub(super) fn assert_well_formed(resolved: &Resolved, before: &Model, after: &Model) {
-    let Changes { puts, deletes } = &resolved.changes;
-    assert!(puts.is_sorted_by(|a, b| a.key < b.key), "{puts:?}");
-    let disjoint = |a: &KeyRange, b: &KeyRange| a.start() < b.start() && !a.overlaps(b);
-    assert!(deletes.is_sorted_by(disjoint), "{deletes:?}");
-    for range in deletes {
-        assert!(puts.iter().all(|put| !range.contains(&put.key)));
+    for range in resolved.change.deletes.iter() {
+        assert_eq!(resolved.change.puts_in(range).count(), 0);
         assert!(before.keys.keys().any(|key| range.contains(key)));
     }
     assert_eq!(resolved.revision.0, after.revision);
     assert_eq!(resolved.compact_revision.0, after.compacted);
     assert!((0..=1).contains(&(resolved.revision.0 - before.revision)));
     if resolved.revision.0 == before.revision {
-        assert!(resolved.changes.is_empty());
+        assert!(resolved.keys().is_empty());
     }
 }
 
 impl Standby {
     pub(super) fn write(&mut self, resolved: Resolved) {
-        for range in resolved.changes.deletes {
+        for range in resolved.change.deletes.iter() {
             self.keys.retain(|key, _| !range.contains(key));
         }
-        for put in resolved.changes.puts {
-            let value = match put.value {
+        for (key, row) in resolved.change.puts {
+            let value = match row.value.unwrap() {
                 Value::Given(value) => value,
-                Value::Kept => self.keys[&put.key].0.clone(),
+                Value::Kept => self.keys[&key].0.clone(),
             };
-            self.keys.insert(put.key, (value, put.lease));
+            self.keys.insert(key, (value, row.meta.lease));
         }
-        match resolved.lease {
-            Some(LeaseChange::Granted { id, ttl }) => {
-                assert_eq!(self.leases.insert(id, ttl), None);
+        for (id, ttl) in resolved.change.leases {
+            match ttl {
+                Some(ttl) => assert_eq!(self.leases.insert(id, ttl), None),
+                None => assert!(self.leases.remove(&id).is_some()),
             }
-            Some(LeaseChange::Revoked { id }) => assert!(self.leases.remove(&id).is_some()),
-            None => {}
         }
     }
 }

@@ -10,8 +10,8 @@ fn a_put_writes_one_key_in_one_revision() {
     let mut f = Fixture::new();
     let resolved = f.done(Op::Put(put("a", "1")));
     assert_eq!(
-        resolved.delta.puts,
-        [("a".into(), *f.state.key(b"a").unwrap())]
+        Some(&resolved.change.puts[&Bytes::from("a")].meta),
+        f.state.key(b"a")
     );
     assert_eq!(
         resolved,
@@ -21,14 +21,11 @@ fn a_put_writes_one_key_in_one_revision() {
             compact_revision: Revision(-1),
             kind: "put",
             outcome: Outcome::Effect,
-            changes: puts(vec![given("a", "1", 0)]),
-            lease: None,
-            auth: vec![],
-            alarm: None,
             disagreement: None,
-            delta: resolved.delta.clone(),
+            change: resolved.change.clone()
         }
     );
+    assert_eq!(resolved.keys(), puts(vec![given("a", "1", 0)]));
     assert_eq!(f.meta("a"), Some((2, 5, 2, 0)));
     f.changes(Op::Put(put("n", "")));
     assert_eq!(f.meta("n"), Some((6, 6, 1, 0)));
@@ -106,7 +103,7 @@ fn a_range_delete_is_split_around_what_is_put_again() {
     let changes = f.changes(always(vec![op(delete("a", ALL)), op(put("b", "9"))]));
     assert_eq!(
         changes,
-        Changes {
+        Keys {
             puts: vec![given("b", "9", 0)],
             deletes: vec![
                 between(b"a", b"b"),
@@ -124,7 +121,7 @@ fn a_range_delete_is_split_around_what_is_put_again() {
 fn a_new_key_put_and_deleted_leaves_nothing_but_a_revision() {
     let mut f = Fixture::new();
     let changes = f.changes(always(vec![op(put("n", "1")), op(delete("n", ""))]));
-    assert_eq!(changes, Changes::default());
+    assert_eq!(changes, Keys::default());
     // One that existed is deleted.
     let changes = f.changes(always(vec![op(put("a", "1")), op(delete("a", ""))]));
     assert_eq!(changes, deletes(vec![single("a")]));
@@ -182,7 +179,7 @@ fn siblings_run_in_order() {
         nested(vec![op(put("k", "1"))]),
         nested(vec![op(delete("k", ""))]),
     ]));
-    assert_eq!(changes, Changes::default());
+    assert_eq!(changes, Keys::default());
 }
 
 #[test]
@@ -249,7 +246,7 @@ fn only_the_proposer_judges_top_level_ranges() {
 
     let mut three = Fixture::new();
     let resolved = three.done(ask());
-    assert_eq!(resolved.changes, puts(vec![given("d1", "", 0)]));
+    assert_eq!(resolved.keys(), puts(vec![given("d1", "", 0)]));
     assert_eq!(resolved.disagreement, Some(disagreement()));
 
     let mut one = Fixture::new();
@@ -465,7 +462,7 @@ fn order_needs_values_and_asks_for_all_it_needs() {
     let Ok(Resolution::Done(resolved)) = f.try_with(ask, &all) else {
         panic!("not done");
     };
-    assert_eq!(resolved.changes, puts(vec![given("b", "less", 0)]));
+    assert_eq!(resolved.keys(), puts(vec![given("b", "less", 0)]));
 }
 
 #[test]
@@ -507,7 +504,7 @@ fn compactions_only_go_forward_and_not_into_the_future() {
         assert_eq!(resolved.outcome, Outcome::Effect);
         assert_eq!(resolved.compact_revision, Revision(revision));
         assert_eq!(resolved.revision, Revision(4));
-        assert!(resolved.changes.is_empty());
+        assert!(resolved.keys().is_empty());
     }
     f.nothing(compact(4), "compacted already");
     f.nothing(compact(0), "compacted already");
@@ -549,10 +546,6 @@ fn a_compaction_that_loses_live_keys_halts() {
 #[test]
 fn grants_store_the_raised_ttl() {
     let mut f = Fixture::new();
-    let granted = |id, ttl| {
-        let id = LeaseId(id);
-        Some(LeaseChange::Granted { id, ttl })
-    };
     for (id, ttl, stored) in [
         (1, 1, 2),
         (2, 60, 60),
@@ -560,10 +553,10 @@ fn grants_store_the_raised_ttl() {
         (4, 9_000_000_000, 9_000_000_000),
     ] {
         let resolved = f.done(grant(id, ttl));
-        assert_eq!(resolved.lease, granted(id, stored));
+        assert_eq!(resolved.change, Change::granting([(LeaseId(id), stored)]));
         assert_eq!(resolved.outcome, Outcome::Effect);
         assert_eq!(resolved.revision, Revision(4));
-        assert!(resolved.changes.is_empty());
+        assert!(resolved.keys().is_empty());
     }
     f.nothing(grant(0, 60), "lease id 0");
     f.nothing(grant(2, 70), "lease exists already");
@@ -575,7 +568,7 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
     let mut f = Fixture::new();
     f.changes(Op::Put(put_leased("a", "5", 7)));
     let resolved = f.done(revoke(7));
-    assert_eq!(resolved.delta.revoked, [LeaseId(7)]);
+    assert_eq!(resolved.change.leases, [(LeaseId(7), None)].into());
     assert_eq!(
         resolved,
         Resolved {
@@ -584,22 +577,19 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
             compact_revision: Revision(-1),
             kind: "lease_revoke",
             outcome: Outcome::Effect,
-            changes: deletes(vec![single("a").hull(&single("b"))]),
-            lease: Some(LeaseChange::Revoked { id: LeaseId(7) }),
-            auth: vec![],
-            alarm: None,
             disagreement: None,
-            delta: resolved.delta.clone(),
+            change: resolved.change.clone()
         }
+    );
+    assert_eq!(
+        resolved.keys(),
+        deletes(vec![single("a").hull(&single("b"))])
     );
     f.nothing(revoke(7), "lease not found");
     f.done(grant(7, 60));
     let resolved = f.done(revoke(7));
     assert_eq!(resolved.revision, Revision(6));
-    assert_eq!(
-        resolved.lease,
-        Some(LeaseChange::Revoked { id: LeaseId(7) })
-    );
+    assert_eq!(resolved.change.leases, [(LeaseId(7), None)].into());
 }
 
 #[test]

@@ -1,0 +1,27 @@
+//! The kind of source that wrote a checkpoint. Pure.
+
+use crate::etcd::pb::checkpointpb::{self, checkpoint};
+
+/// Only for `Raft` is the checkpoint's index one of the primary's log. Other sources count their
+/// updates with it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Raft,
+    Watch,
+}
+
+impl Source {
+    pub(super) fn encode(&self) -> Option<checkpoint::Source> {
+        match self {
+            Self::Raft => None,
+            Self::Watch => Some(checkpoint::Source::Watch(checkpointpb::Watch {})),
+        }
+    }
+
+    pub(super) fn decode(source: Option<checkpoint::Source>) -> Self {
+        match source {
+            None => Self::Raft,
+            Some(checkpoint::Source::Watch(_)) => Self::Watch,
+        }
+    }
+}

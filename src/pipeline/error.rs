@@ -1,0 +1,36 @@
+//! Why a stream cannot go on. Each reason names the entry.
+
+use super::entry;
+use super::plan::TooLarge;
+use super::resolve::{self, ShownKey, UnknownVersion};
+use crate::etcd::ids::{RaftIndex, Revision};
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Error {
+    #[error("decode the log: {0}")]
+    Decode(#[from] entry::Error),
+    #[error("resolve the log: {0}")]
+    Resolve(#[from] resolve::Error),
+    #[error("plan a batch: {0}")]
+    Plan(#[from] TooLarge),
+    #[error(transparent)]
+    Version(#[from] UnknownVersion),
+    #[error(
+        "resolve entry {index} ({kind}): it compares by order the value of {key}, which is not in the \
+         stream's scope, so its value is not known here; begin again with another --stream and a scope \
+         that has the key in it, or install a snapshot taken after the entry"
+    )]
+    OutOfScope {
+        index: RaftIndex,
+        kind: &'static str,
+        key: ShownKey,
+    },
+    #[error("entry {index} makes revision {revision}, beyond the last one that is wanted")]
+    Beyond {
+        index: RaftIndex,
+        revision: Revision,
+    },
+    /// A source of ready-made updates has lost one.
+    #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
+    Gap { revision: Revision, key: ShownKey },
+}

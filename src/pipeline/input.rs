@@ -1,0 +1,47 @@
+//! The input of a pipeline: raft entries, or the updates of a source that sees effects. Pure.
+
+use super::plan::Update;
+use super::resolve::{PrimaryState, ShownKey};
+use super::{CommittedEntry, Error, Pipeline};
+use crate::etcd::range::KeyRange;
+
+/// One stream feeds one kind.
+pub trait Feed {
+    fn feed(self, pipeline: &mut Pipeline);
+}
+
+impl Feed for CommittedEntry {
+    fn feed(self, pipeline: &mut Pipeline) {
+        pipeline.resolver.queue.push_back(self);
+    }
+}
+
+impl Feed for Update {
+    fn feed(self, pipeline: &mut Pipeline) {
+        pipeline.updates.push_back(self);
+    }
+}
+
+/// Applies the events of one revision of an etcd to `state`, unless they show that an earlier event
+/// was lost. Deletes of neighbours become one range.
+pub(super) fn accept(state: &mut PrimaryState, mut update: Update) -> Result<Update, Error> {
+    let (change, revision) = (&mut update.change, update.position.revision);
+    for (key, row) in &change.puts {
+        // Nested transactions can put a key twice in one revision, so a version may jump.
+        let follows = state.key(key).is_some_and(|last| {
+            last.created == row.meta.created && last.version < row.meta.version
+        });
+        if !follows && row.meta.created <= state.position().revision {
+            let key = ShownKey(key.clone());
+            return Err(Error::Gap { revision, key });
+        }
+    }
+    let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));
+    change.deletes = state.ranges_of(deleted.map(|(key, _)| key));
+    for key in change.puts.keys() {
+        change.deletes.remove(&KeyRange::single(key));
+    }
+    state.apply(change);
+    state.restore_position(update.position);
+    Ok(update)
+}

@@ -1,0 +1,124 @@
+//! A change as operations on the standby, and its size there. Here the scope is applied. Pure.
+
+use bytes::Bytes;
+
+use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::resolve::{Change, Row, Value};
+use crate::pipeline::scope::Scope;
+
+/// One operation of a transaction, under the standby's names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    Put(Put),
+    Delete(KeyRange),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Put {
+    pub key: Bytes,
+    pub value: Value,
+    pub lease: LeaseId,
+}
+
+impl Write {
+    /// A put without a lease.
+    #[must_use]
+    pub fn put(key: Bytes, value: Bytes) -> Self {
+        let (value, lease) = (Value::Given(value), LeaseId(0));
+        Self::Put(Put { key, value, lease })
+    }
+
+    /// Gives a key this lease, or none for 0, and keeps its value.
+    #[must_use]
+    pub fn attach(key: Bytes, lease: LeaseId) -> Self {
+        let value = Value::Kept;
+        Self::Put(Put { key, value, lease })
+    }
+}
+
+/// An upper bound of a change in a request: its operations, and its record in the ledger but for
+/// users and alarms.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    pub ops: usize,
+    pub bytes: usize,
+}
+
+/// Tags, lengths and numbers of an operation, or of a line in the ledger.
+const OVERHEAD_BYTES: usize = 40;
+
+impl Size {
+    pub(super) fn of_row(key: &Bytes, row: &Row, scope: &Scope) -> Self {
+        let op = match (&row.value, scope.to_standby(key)) {
+            (Some(Value::Given(value)), Some(name)) => Some(name.len() + value.len()),
+            (Some(Value::Kept), Some(name)) => Some(name.len()),
+            (None, _) | (_, None) => None,
+        };
+        Self::of_line(key.len(), op)
+    }
+
+    pub(super) fn of_range(range: &KeyRange, scope: &Scope) -> Self {
+        let bytes = |range: &KeyRange| range.start().len() + range.end().map_or(1, Bytes::len);
+        Self::of_line(
+            bytes(range),
+            scope.ranges_to_standby(range).iter().map(bytes),
+        )
+    }
+
+    fn of_line(bytes: usize, ops: impl IntoIterator<Item = usize>) -> Self {
+        let size = |ops, bytes| Self {
+            ops,
+            bytes: OVERHEAD_BYTES + bytes,
+        };
+        let ops = ops.into_iter().map(|bytes| size(1, bytes));
+        ops.fold(size(0, bytes), Self::and)
+    }
+
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            ops: self.ops + other.ops,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+impl Change {
+    /// The operations in scope, in any order. Keys are written without their leases, which the
+    /// ledger knows.
+    pub fn writes(&self, scope: &Scope) -> impl Iterator<Item = Write> {
+        let deletes = self.deletes.iter();
+        let deletes = deletes.flat_map(|range| scope.ranges_to_standby(range));
+        let puts = self.puts.iter().filter_map(|(key, row)| {
+            Some(Write::Put(Put {
+                key: scope.to_standby(key)?,
+                value: row.value.clone()?,
+                lease: LeaseId(0),
+            }))
+        });
+        deletes.map(Write::Delete).chain(puts)
+    }
+
+    #[must_use]
+    pub fn has_writes(&self, scope: &Scope) -> bool {
+        self.writes(scope).next().is_some()
+    }
+
+    #[must_use]
+    pub fn has_puts(&self, scope: &Scope) -> bool {
+        self.puts.keys().any(|key| scope.contains(key))
+    }
+
+    #[must_use]
+    pub fn size(&self, scope: &Scope) -> Size {
+        let (puts, deletes) = (self.puts.iter(), self.deletes.iter());
+        let puts = puts.map(|(key, row)| Size::of_row(key, row, scope));
+        let deletes = deletes.map(|range| Size::of_range(range, scope));
+        let reputs = self.reputs.iter().map(|(_, key)| key.len());
+        let others = reputs.chain(self.leases.keys().map(|_| 0));
+        let others = others.map(|bytes| Size::of_line(bytes, None));
+        puts.chain(deletes)
+            .chain(others)
+            .fold(Size::default(), Size::and)
+    }
+}

@@ -1,0 +1,91 @@
+//! The part of a change that is about users and roles.
+
+use std::collections::BTreeMap;
+
+use super::former::FormerParts;
+use super::state::{AuthState, Role, User};
+use crate::pipeline::resolve::change::tail;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AuthChange {
+    pub enabled: bool,
+    /// `enabled` differs from the previous state. The ledger does not keep this.
+    pub toggles: bool,
+    pub revision: u64,
+    /// None for a user that was deleted.
+    pub users: BTreeMap<String, Option<User>>,
+    pub roles: BTreeMap<String, Option<Role>>,
+    pub former: FormerParts,
+}
+
+impl AuthChange {
+    #[must_use]
+    pub fn between(previous: &AuthState, new: &AuthState) -> Self {
+        Self {
+            toggles: previous.enabled != new.enabled,
+            users: differing(&previous.users, &new.users),
+            roles: differing(&previous.roles, &new.roles),
+            ..new.unchanged()
+        }
+    }
+
+    /// Users and roles that changed, and one more if auth was enabled or disabled.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.users.len() + self.roles.len() + usize::from(self.toggles)
+    }
+
+    pub(in crate::pipeline::resolve) fn merge(&mut self, later: Self) {
+        (self.enabled, self.revision) = (later.enabled, later.revision);
+        self.toggles |= later.toggles;
+        self.users.extend(later.users);
+        self.roles.extend(later.roles);
+        self.former = later.former;
+    }
+
+    pub(in crate::pipeline::resolve) fn split_off(&mut self) -> Option<Self> {
+        let mut kept = self.users.len().midpoint(self.roles.len());
+        (kept > 0).then(|| Self {
+            users: tail(&mut self.users, &mut kept),
+            roles: tail(&mut self.roles, &mut kept),
+            former: self.former.clone(),
+            ..*self
+        })
+    }
+}
+
+fn differing<T: Clone + PartialEq>(
+    previous: &BTreeMap<String, T>,
+    new: &BTreeMap<String, T>,
+) -> BTreeMap<String, Option<T>> {
+    let names = previous.keys().chain(new.keys());
+    names
+        .filter(|name| previous.get(*name) != new.get(*name))
+        .map(|name| (name.clone(), new.get(name).cloned()))
+        .collect()
+}
+
+impl AuthState {
+    pub(in crate::pipeline::resolve) fn unchanged(&self) -> AuthChange {
+        AuthChange {
+            enabled: self.enabled,
+            revision: self.revision,
+            ..AuthChange::default()
+        }
+    }
+
+    pub(in crate::pipeline::resolve) fn apply(&mut self, change: &AuthChange) {
+        (self.enabled, self.revision) = (change.enabled, change.revision);
+        set(&mut self.users, &change.users);
+        set(&mut self.roles, &change.roles);
+    }
+}
+
+fn set<T: Clone>(all: &mut BTreeMap<String, T>, changed: &BTreeMap<String, Option<T>>) {
+    for (name, new) in changed {
+        match new {
+            Some(new) => all.insert(name.clone(), new.clone()),
+            None => all.remove(name),
+        };
+    }
+}

@@ -1,0 +1,265 @@
+//! The one kind of change: these keys, leases and users are now so. Pure.
+//!
+//! A change names the new state, not the request that led to it. So applying one twice, or to a
+//! state that is ahead of it, does no harm as long as all later ones follow.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::alarm::Alarms;
+use super::auth::AuthChange;
+use super::state::{KeyMeta, PrimaryState};
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::range::KeyRange;
+use crate::etcd::range_set::RangeSet;
+
+/// Keys have the primary's names, in scope or not. Applied in the order of the fields.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Change {
+    /// For a standby no put may lie in one of these ranges: etcd refuses such a transaction.
+    pub deletes: RangeSet,
+    /// The TTL in seconds, or None for a lease that has ended. Its keys are in `deletes` then.
+    pub leases: BTreeMap<LeaseId, Option<i64>>,
+    pub puts: BTreeMap<Bytes, Row>,
+    /// Keys that a revision deleted and put again: see [`PrimaryState::reputs`].
+    pub reputs: Vec<(Revision, Bytes)>,
+    pub auth: Option<AuthChange>,
+    /// All alarms, if any changed.
+    pub alarms: Option<Alarms>,
+}
+
+/// The new state of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    pub meta: KeyMeta,
+    /// None if only the ledger is written: the standby has this value already, or must not have it.
+    pub value: Option<Value>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub enum Value {
+    Given(Bytes),
+    /// The key is written with its previous value (`ignore_value`).
+    Kept,
+}
+
+impl std::fmt::Debug for Value {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Given(bytes) => write!(f, "{} bytes", bytes.len()),
+            Self::Kept => f.write_str("kept"),
+        }
+    }
+}
+
+impl From<KeyMeta> for Row {
+    fn from(meta: KeyMeta) -> Self {
+        Self { meta, value: None }
+    }
+}
+
+impl Change {
+    #[must_use]
+    pub fn deleting(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
+        Self {
+            deletes: ranges.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// These leases exist, with these TTLs in seconds.
+    #[must_use]
+    pub fn granting(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> Self {
+        let leases = leases.into_iter().map(|(id, ttl)| (id, Some(ttl)));
+        Self {
+            leases: leases.collect(),
+            ..Self::default()
+        }
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.lines() == 0
+    }
+
+    #[must_use]
+    pub fn has_keys(&self) -> bool {
+        !self.puts.is_empty() || !self.deletes.is_empty()
+    }
+
+    /// True if the standby's auth store must follow.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.auth.as_ref().is_some_and(|auth| auth.count() > 0)
+    }
+
+    pub fn granted(&self) -> impl Iterator<Item = (LeaseId, i64)> {
+        self.leases
+            .iter()
+            .filter_map(|(id, ttl)| Some((*id, (*ttl)?)))
+    }
+
+    pub fn puts_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Row)> {
+        self.puts.range::<[u8], _>(range.bounds())
+    }
+
+    pub fn put(&mut self, key: Bytes, mut row: Row) {
+        if self.deletes.contains(&key) {
+            self.deletes.remove(&KeyRange::single(&key));
+        }
+        if !matches!(row.value, Some(Value::Given(_)))
+            && let Some(earlier) = self.puts.remove(&key)
+        {
+            row.value = earlier.value.or(row.value);
+        }
+        self.puts.insert(key, row);
+    }
+
+    pub fn delete(&mut self, range: KeyRange) {
+        let gone: Vec<Bytes> = self.puts_in(&range).map(|(key, _)| key.clone()).collect();
+        for key in gone {
+            self.puts.remove(&key);
+        }
+        self.deletes.insert(range);
+    }
+
+    /// Adds a later change. Only the last state of each key, lease and user remains.
+    pub fn merge(&mut self, later: &Self) {
+        for range in later.deletes.iter() {
+            self.delete(range.clone());
+        }
+        self.leases.extend(&later.leases);
+        for (key, row) in &later.puts {
+            self.put(key.clone(), row.clone());
+        }
+        self.reputs.extend_from_slice(&later.reputs);
+        if let Some(auth) = &later.auth {
+            self.auth.get_or_insert_default().merge(auth.clone());
+        }
+        if later.alarms.is_some() {
+            self.alarms.clone_from(&later.alarms);
+        }
+    }
+
+    /// Removes the half that is applied last, and returns it. None if there is only one line.
+    pub fn split_off(&mut self) -> Option<Self> {
+        let mut kept = self.lines() / 2;
+        if kept == 0 {
+            let auth = Some(self.auth.as_mut()?.split_off()?);
+            return Some(Self {
+                auth,
+                ..Self::default()
+            });
+        }
+        let mut deletes: Vec<KeyRange> = self.deletes.iter().cloned().collect();
+        let second = Self {
+            deletes: tail(&mut deletes, &mut kept).into_iter().collect(),
+            leases: tail(&mut self.leases, &mut kept),
+            puts: tail(&mut self.puts, &mut kept),
+            reputs: tail(&mut self.reputs, &mut kept),
+            auth: self.auth.take_if(|_| kept == 0),
+            alarms: self.alarms.take(),
+        };
+        self.deletes = deletes.into_iter().collect();
+        Some(second)
+    }
+
+    /// Splits it until each part fits, or is a single line.
+    #[must_use]
+    pub fn split_until(mut self, fits: &impl Fn(&Self) -> bool) -> Vec<Self> {
+        if !fits(&self)
+            && let Some(second) = self.split_off()
+        {
+            let mut parts = self.split_until(fits);
+            parts.extend(second.split_until(fits));
+            return parts;
+        }
+        vec![self]
+    }
+
+    fn lines(&self) -> usize {
+        let lists = self.deletes.len() + self.leases.len() + self.puts.len() + self.reputs.len();
+        lists + usize::from(self.auth.is_some()) + usize::from(self.alarms.is_some())
+    }
+}
+
+/// Leaves the first `kept` items, counts them off, and returns the others.
+pub(super) fn tail<T, C>(items: &mut C, kept: &mut usize) -> C
+where
+    C: Default + IntoIterator<Item = T> + Extend<T>,
+{
+    let (first, second) = std::mem::take(items).into_iter().partition(|_| {
+        let stays = *kept > 0;
+        *kept -= usize::from(stays);
+        stays
+    });
+    *items = first;
+    second
+}
+
+impl PrimaryState {
+    /// The position stays.
+    pub fn apply(&mut self, change: &Change) {
+        for range in change.deletes.iter() {
+            self.remove_keys(range);
+        }
+        for (id, ttl) in &change.leases {
+            match ttl {
+                Some(ttl) => self.set_lease(*id, *ttl),
+                None => drop(self.leases.remove(id)),
+            }
+        }
+        for (key, row) in &change.puts {
+            self.set_key(key, row.meta);
+        }
+        for (revision, key) in &change.reputs {
+            self.restore_reput(*revision, key);
+        }
+        if let Some(auth) = &change.auth {
+            self.former.take_in(auth.former.clone());
+            self.auth.apply(auth);
+        }
+        if let Some(alarms) = &change.alarms {
+            self.alarms = alarms.clone();
+        }
+    }
+
+    /// Forgets the reputs that are compacted. Call it after the last [`PrimaryState::apply`].
+    pub fn applied_all(&mut self) {
+        self.compact(self.position.compact_revision);
+    }
+
+    /// Its users, roles, alarms and reputs.
+    #[must_use]
+    pub fn without_keys_and_leases(&self) -> Change {
+        let reputs = self.reputs().flat_map(|(revision, keys)| {
+            keys.map(move |key| (revision, Bytes::copy_from_slice(key)))
+        });
+        Change {
+            reputs: reputs.collect(),
+            auth: Some(AuthChange {
+                former: self.former.parts(),
+                ..AuthChange::between(&super::AuthState::default(), &self.auth)
+            }),
+            alarms: Some(self.alarms.clone()),
+            ..Change::default()
+        }
+    }
+
+    /// The fewest ranges that hold these keys, which are ascending, and no other live key. They keep
+    /// the request small that deletes many neighbours.
+    pub fn ranges_of<'a>(&'a self, keys: impl Iterator<Item = &'a [u8]>) -> RangeSet {
+        let single = |key| KeyRange::single(&Bytes::copy_from_slice(key));
+        let (mut keys, mut ranges) = (keys.peekable(), RangeSet::default());
+        while let Some(first) = keys.next() {
+            let from = KeyRange::from(Bytes::copy_from_slice(first));
+            let later = self.keys_in(&from).filter(|(live, _)| *live != first);
+            let last = later
+                .map_while(|(live, _)| keys.next_if(|key| *key == live))
+                .last();
+            ranges.insert(single(first).hull(&single(last.unwrap_or(first))));
+        }
+        ranges
+    }
+}

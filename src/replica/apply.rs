@@ -1,0 +1,64 @@
+//! Writes updates one at a time, for a source that compares the primary with the ledger. IO.
+
+use std::time::Instant;
+
+use super::install::content_of;
+use super::standby::{Auth, Leases, Standby};
+use super::{BatchView, Error, Replica, WriteError};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::plan::{Origin, Update};
+
+impl<S: Standby + Auth + Leases> Replica<S> {
+    /// For a change of source: it is stored with the next transaction.
+    pub fn checkpoint_mut(&mut self) -> &mut Checkpoint {
+        &mut self.checkpoint
+    }
+
+    /// Makes [`Self::state`] say which keys the standby holds, and drops queued updates. Where no
+    /// ledger counts, the keys are read and have revision 0, so each needs a new row.
+    ///
+    /// [`Self::follow`] must have written its open batch: it ended with `Closed`, or with a gap.
+    pub async fn begin_comparison(&mut self) -> Result<(), WriteError> {
+        let mut state = self.take_state();
+        if self.checkpoint.is_by_content() {
+            let settings = state.settings().clone();
+            state = content_of(&mut self.writer, &self.options.scope, settings).await?;
+        }
+        self.set_state(state);
+        Ok(())
+    }
+
+    /// Writes an update, users first, and applies it to [`Self::state`]. An entry that is
+    /// [too large](Error::TooLarge) leaves the replica as it was. Not cancel safe.
+    pub async fn apply(&mut self, update: Update) -> Result<(), Error> {
+        let (origin, position, change) = (update.origin, update.position, update.change.clone());
+        if change.has_users() {
+            self.pipeline.state_mut().apply(&change);
+            self.reconcile().await?;
+        }
+        let (batch, started) = (self.batch([update]), Instant::now());
+        let size = batch.size();
+        let written = self.commit(vec![batch]).await?;
+        let state = self.pipeline.state_mut();
+        state.apply(&change);
+        match origin {
+            Origin::Entry(..) => {
+                state.restore_position(position);
+                self.compact().await;
+            }
+            Origin::Installed(_) => {
+                state.restore_position(position);
+                self.begin_milestones();
+            }
+            Origin::History | Origin::Difference | Origin::Correction => {}
+        }
+        let view = BatchView {
+            entries: 1,
+            ops: size.ops,
+            bytes: size.bytes,
+            took: started.elapsed(),
+        };
+        self.show_written(&[view], written);
+        Ok(())
+    }
+}
