@@ -13,9 +13,8 @@ use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::Place;
-use crate::switchover::promote::{Options, Remains};
 use crate::switchover::steps::Done;
-use crate::switchover::{Answer, Course, Known, Report};
+use crate::switchover::{self, Answer, Clusters, Course, Known, Remains, Report};
 
 /// What both need to know.
 #[derive(Clone, Debug, clap::Args)]
@@ -102,7 +101,7 @@ pub(super) struct Drill {
 
 pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     let standby = args.standby.check();
-    let options = Options {
+    let options = Clusters {
         standby: standby.map_err(|error| Fatal::new(Exit::Usage, error))?,
         stream: args.stream.name,
         primary: None,
@@ -114,7 +113,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         folder: args.dir,
     };
     let mut err = io::stderr();
-    let drilling = options.drill(&place, |done| show(done, &mut err));
+    let drilling = switchover::drill(&options, &place, |done| show(done, &mut err));
     let drilling = aloud("rehearsing", drilling);
     let report = super::runtime()?.block_on(async {
         let stop = super::process::stop_on_signals(std::future::ready(()))?;
@@ -157,10 +156,10 @@ pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
     Ok(exit)
 }
 
-fn options(args: Common, remains: Remains, force: bool) -> Result<Options, Fatal> {
+fn options(args: Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
     let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
     let min_version = args.standby.min_version();
-    Ok(Options {
+    Ok(Clusters {
         standby: args.standby.check().map_err(usage)?,
         stream: args.stream.name,
         primary: args.primary.check(min_version).map_err(usage)?,
@@ -182,7 +181,7 @@ fn forget(args: Common) -> Result<Exit, Fatal> {
     if !is_agreed && !is_confirmed(question)? {
         return Err(Fatal::new(Exit::Failed, "nothing was removed"));
     }
-    let forgetting = options.forget(|done| show(done, &mut err));
+    let forgetting = switchover::forget(&options, |done| show(done, &mut err));
     super::runtime()?.block_on(aloud("removing our records", forgetting))?;
     Ok(Exit::Ok)
 }
@@ -193,7 +192,7 @@ fn hold(args: Common, time: Duration) -> Result<(), Fatal> {
     // The terminal may be gone; the work goes on.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
-    let left = super::runtime()?.block_on(options.hold_leases(time))?;
+    let left = super::runtime()?.block_on(switchover::hold_leases(&options, time))?;
     let _gone = writeln!(err, "left {} to the clients", counted(left, "lease"));
     Ok(())
 }
@@ -204,14 +203,14 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     runtime.block_on(aloud("asking both clusters", options.find_members()));
     let mut err = io::stderr();
     if args.abort {
-        let calling_off = options.call_off(|done| show(done, &mut err));
+        let calling_off = switchover::call_off(&options, |done| show(done, &mut err));
         runtime.block_on(aloud("taking it back", calling_off))?;
         return Ok(Exit::Ok);
     }
-    let known = runtime.block_on(aloud("asking both clusters", options.look()))?;
+    let known = runtime.block_on(aloud("asking both clusters", switchover::look(&options)))?;
     let mut course = Course::Exact;
     if is_planned {
-        let following = options.ready_to_switch(&known);
+        let following = switchover::ready_to_switch(&options, &known);
         course = runtime.block_on(aloud(
             "waiting until the standby follows closely",
             following,
@@ -219,7 +218,10 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     }
     describe(&known, &mut err).map_err(unwritten)?;
     if is_planned && known.promotion.is_none() {
-        let comparing = aloud("comparing what clients have seen", options.clients(course));
+        let comparing = aloud(
+            "comparing what clients have seen",
+            switchover::clients(&options, course),
+        );
         let (clients, locked_out) = runtime.block_on(comparing)?;
         for line in clients.lines() {
             writeln!(err, "clients  {line}").map_err(unwritten)?;
@@ -244,9 +246,9 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     }
     let shown = |done: &Done| show(done, &mut err);
     let report = if is_planned {
-        runtime.block_on(options.switch(&known, course, shown))?
+        runtime.block_on(switchover::switch(&options, &known, course, shown))?
     } else {
-        runtime.block_on(options.promote(&known, shown))?
+        runtime.block_on(switchover::promote(&options, &known, shown))?
     };
     report::print(&report, args.json, print)?;
     Ok(Exit::Ok)

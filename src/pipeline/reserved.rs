@@ -36,7 +36,7 @@ pub fn checkpoint_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/checkpoint").into()
 }
 
-/// The key of the record that a promotion leaves in the checkpoint's place.
+/// Up to format 5 a promotion deleted the checkpoint, and left a record here.
 #[must_use]
 pub fn promotion_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/promotion").into()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::claim::{Wanted, ledger_of};
+use super::following;
 use super::standby::Standby;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
@@ -59,9 +60,7 @@ pub async fn known<S: Standby>(
             let message = format!("the standby has no stream {stream:?}: name it with --stream");
             Fatal::new(Exit::CannotTell, message)
         })?;
-        let checkpoint = Checkpoint::decode(&stored.value);
-        let mut checkpoint =
-            checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let mut checkpoint = following(&stored.value, Exit::CannotTell)?;
         checkpoint.landed_at(stored.mod_revision);
         match ledger_of(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {

@@ -14,7 +14,8 @@ use tokio::sync::watch;
 use super::commit::now;
 use super::events::is_seen;
 use super::leased::Attaching;
-use super::standby::{Failure, Guard, Standby, Stored};
+use super::read_record;
+use super::standby::{Failure, Guard, Standby};
 use super::writer::{self, Writer};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
@@ -52,16 +53,9 @@ impl<S: Standby> Rejoining<S> {
     ) -> Result<Self, Fatal> {
         let txn_ops_max = standby.txn_ops_max().await?;
         let key = reserved::checkpoint_key(stream);
-        let promotion = reserved::promotion_key(stream);
-        let stored = standby.read(&key).await?;
-        let promoted = standby.read(&promotion).await?;
-        let written = |stored: &Stored| Guard::WrittenAt(stored.mod_revision);
-        let guard = stored.as_ref().or(promoted.as_ref()).map(written);
-        let guard = guard.unwrap_or(Guard::NoRecord);
-        let mut writer = Writer::new(standby, key, guard, watch::Sender::default());
-        if stored.is_none() && promoted.is_some() {
-            writer = writer.replacing(promotion);
-        }
+        let record = read_record(&mut standby, stream).await?;
+        let guard = record.map_or(Guard::NoRecord, |(_, guard)| guard);
+        let writer = Writer::new(standby, key, guard, watch::Sender::default());
         Ok(Self {
             writer,
             stream: stream.to_owned(),

@@ -100,9 +100,12 @@ async fn change<S: Standby>(
     for _ in 0..ATTEMPTS_MAX {
         let stored = standby.read(&key).await?;
         let stored = stored.ok_or_else(|| Error::NoStream(stream.to_owned()))?;
-        let found = Checkpoint::decode(&stored.value).map_err(|why| Error::Unreadable {
-            stream: stream.to_owned(),
-            why,
+        let found = Checkpoint::decode(&stored.value).map_err(|why| {
+            let stream = stream.to_owned();
+            match why == checkpoint::Error::Promoted {
+                true => Error::NoStream(stream),
+                false => Error::Unreadable { stream, why },
+            }
         })?;
         let mut marked = found.clone();
         apply(&mut marked);
@@ -114,7 +117,6 @@ async fn change<S: Standby>(
             guard: Guard::WrittenAt(stored.mod_revision),
             checkpoint_key: key.clone(),
             checkpoint: marked.encode().into(),
-            replaces: None,
             writes: Vec::new(),
         };
         match standby.write(&transaction).await? {

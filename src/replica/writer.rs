@@ -26,7 +26,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 
@@ -45,17 +45,8 @@ pub enum Error {
         /// What is there.
         found: String,
     },
-    /// There is no checkpoint any more. Nothing of the batch was written.
-    #[error(
-        "the standby was promoted, and this stream has ended (its checkpoint {} is gone): stop \
-         this process",
-        .key.escape_ascii()
-    )]
-    Gone {
-        /// The checkpoint's key.
-        key: Bytes,
-    },
-    /// The same, and there was no promotion. Nothing of the batch was written.
+    #[error("the standby was promoted, and this stream has ended: stop this process")]
+    Promoted,
     #[error(
         "the standby was emptied: its checkpoint {} is gone, and it has no record of a promotion; \
          start this process again, and it says what to do",
@@ -81,7 +72,7 @@ impl Error {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::Fenced { .. } | Self::Gone { .. } => Exit::Fenced,
+            Self::Fenced { .. } | Self::Promoted => Exit::Fenced,
             Self::Emptied { .. } => Exit::Emptied,
             Self::TakenOver { .. } => Exit::TakenOver,
             Self::Refused(_) => Exit::StandbyRefuses,
@@ -117,8 +108,6 @@ pub struct Writer<S> {
     standby: S,
     key: Bytes,
     guard: Guard,
-    /// The key that the first transaction takes the place of.
-    replaces: Option<Bytes>,
     backoff: Backoff,
     trouble: watch::Sender<Option<String>>,
 }
@@ -142,22 +131,9 @@ impl<S: Standby> Writer<S> {
             standby,
             key,
             guard,
-            replaces: None,
             backoff,
             trouble,
         }
-    }
-
-    /// The first transaction takes the place of the record at `key`, which its guard looks at.
-    #[must_use]
-    pub fn replacing(mut self, key: Bytes) -> Self {
-        self.replaces = Some(key);
-        self
-    }
-
-    /// A writer of another record of the same standby, whose guard is still this one.
-    pub(super) fn into_writer_of(self, key: Bytes) -> Self {
-        Self { key, ..self }
     }
 
     /// The standby, for reads between batches.
@@ -171,7 +147,7 @@ impl<S: Standby> Writer<S> {
     pub fn written_at(&self) -> Option<i64> {
         match self.guard {
             Guard::WrittenAt(revision) => Some(revision),
-            Guard::NothingThere | Guard::NoRecord => None,
+            Guard::SeparatePromotion(_) | Guard::NothingThere | Guard::NoRecord => None,
         }
     }
 
@@ -203,7 +179,6 @@ impl<S: Standby> Writer<S> {
             guard: self.guard,
             checkpoint_key: self.key.clone(),
             checkpoint: first.checkpoint,
-            replaces: self.replaces.clone(),
             writes: first.writes,
             links,
         };
@@ -240,7 +215,6 @@ impl<S: Standby> Writer<S> {
             }
         };
         self.guard = Guard::WrittenAt(revision);
-        self.replaces = None;
         self.recovered();
         Ok(Written { revision, attempts })
     }
@@ -274,8 +248,7 @@ impl<S: Standby> Writer<S> {
                 }
                 // Somebody else writes the stream.
                 Ok(_) => self.check().await?,
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }
@@ -288,8 +261,7 @@ impl<S: Standby> Writer<S> {
         loop {
             match self.standby.read(key).await {
                 Ok(stored) => return Ok(stored),
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }
@@ -304,8 +276,7 @@ impl<S: Standby> Writer<S> {
             // Of a single key the answer may be as large as etcd makes one.
             match self.standby.read_range(&range, 1).await {
                 Ok(found) => return Ok(found.into_iter().next().map(|found| found.value)),
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }
@@ -322,8 +293,7 @@ impl<S: Standby> Writer<S> {
         loop {
             match self.standby.read_revisions(range, limit).await {
                 Ok(found) => return Ok(found),
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }
@@ -339,8 +309,7 @@ impl<S: Standby> Writer<S> {
                     self.recovered();
                     return Ok(page);
                 }
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }
@@ -349,11 +318,7 @@ impl<S: Standby> Writer<S> {
     /// or none if the checkpoint is still an earlier one of ours.
     async fn settle(&mut self, ours: &[&Bytes]) -> Result<Option<i64>, Error> {
         let key = self.key.clone();
-        let mut found = self.read(&key).await?;
-        if let (None, Some(replaced)) = (&found, self.replaces.clone()) {
-            found = self.read(&replaced).await?;
-        }
-        match (found, self.guard) {
+        match (self.read(&key).await?, self.guard) {
             (Some(stored), _) if ours.last() == Some(&&stored.value) => {
                 Ok(Some(stored.mod_revision))
             }
@@ -361,19 +326,12 @@ impl<S: Standby> Writer<S> {
             (Some(stored), Guard::WrittenAt(revision)) if stored.mod_revision == revision => {
                 Ok(None)
             }
-            (None, Guard::NothingThere | Guard::NoRecord) => Ok(None),
+            (None, Guard::SeparatePromotion(_) | Guard::NothingThere | Guard::NoRecord) => Ok(None),
             (Some(stored), _) => Err(self.moved(&stored)),
-            (None, Guard::WrittenAt(_)) => Err(self.gone().await?),
-        }
-    }
-
-    /// There is no checkpoint any more: a promotion leaves a record in its place.
-    async fn gone(&mut self) -> Result<Error, Error> {
-        let key = self.key.clone();
-        let promotion = reserved::stream_of(&key).map(reserved::promotion_key);
-        match promotion.filter(|promotion| *promotion != key) {
-            Some(promotion) if self.read(&promotion).await?.is_none() => Ok(Error::Emptied { key }),
-            Some(_) | None => Ok(Error::Gone { key }),
+            (None, Guard::WrittenAt(_)) => match self.read(&request::promotion_key(&key)).await? {
+                Some(_) => Err(Error::Promoted),
+                None => Err(Error::Emptied { key }),
+            },
         }
     }
 
@@ -381,7 +339,9 @@ impl<S: Standby> Writer<S> {
     fn never_ours(&self) -> Error {
         match self.guard {
             Guard::WrittenAt(_) => self.fenced("changed and changed back"),
-            Guard::NoRecord => self.fenced("gone already, with a promotion in its place"),
+            Guard::SeparatePromotion(_) | Guard::NoRecord => {
+                self.fenced("gone already, with a promotion in its place")
+            }
             Guard::NothingThere => Error::Refused(Failure::Refused(
                 "keys appeared in it since it was found empty; a standby must be empty at first \
                  contact"
@@ -400,6 +360,7 @@ impl<S: Standby> Writer<S> {
                     None => self.fenced(&found),
                 }
             }
+            Err(checkpoint::Error::Promoted) => Error::Promoted,
             Err(error) => self.fenced(&format!("unreadable ({error})")),
         }
     }
@@ -409,6 +370,15 @@ impl<S: Standby> Writer<S> {
             key: self.key.clone(),
             found: found.to_owned(),
         }
+    }
+
+    /// Waits before the next attempt, unless the standby has refused for good.
+    async fn bear(&mut self, failure: Failure) -> Result<(), Error> {
+        if let Failure::Refused(_) = failure {
+            return Err(Error::Refused(failure));
+        }
+        self.wait(&failure).await;
+        Ok(())
     }
 
     async fn wait(&mut self, failure: &Failure) {
@@ -461,8 +431,7 @@ impl<S: Standby + Leases> Writer<S> {
                     self.recovered();
                     return Ok(());
                 }
-                Err(failure @ Failure::Refused(_)) => return Err(Error::Refused(failure)),
-                Err(failure) => self.wait(&failure).await,
+                Err(failure) => self.bear(failure).await?,
             }
         }
     }

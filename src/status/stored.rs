@@ -12,9 +12,11 @@ use serde::Serialize;
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
-use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
+use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
 use crate::pipeline::reserved;
 use crate::replica::lock::lease_of;
+use crate::replica::read_record;
+use crate::replica::standby::Etcd;
 
 #[derive(Debug, Serialize)]
 pub struct StoredStream {
@@ -86,19 +88,16 @@ pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Fail
 }
 
 async fn read(standby: &Cluster, name: &str) -> Result<Option<StoredStream>, Failure> {
-    let record = if let Some(stored) = standby.read(&reserved::checkpoint_key(name)).await? {
-        Checkpoint::decode(&stored.value).map(|checkpoint| match checkpoint.phase {
-            Phase::Streaming => (StoredState::Streaming, checkpoint),
-            Phase::Installing { .. } => (StoredState::Installing, checkpoint),
-        })
-    } else if let Some(stored) = standby.read(&reserved::promotion_key(name)).await? {
-        Promotion::decode(&stored.value).map(|promotion| match promotion.is_open() {
-            true => (StoredState::Promoted, promotion.checkpoint),
-            false => (StoredState::Promoting, promotion.checkpoint),
-        })
-    } else {
+    let mut member = Etcd::new(standby.member(standby.endpoint()));
+    let Some((record, _)) = read_record(&mut member, name).await? else {
         return Ok(None);
     };
+    let record = record.map(|record| match record {
+        StreamRecord::Following(at) if at.phase == Phase::Streaming => (StoredState::Streaming, at),
+        StreamRecord::Following(at) => (StoredState::Installing, at),
+        StreamRecord::Promoted(it) if it.is_open() => (StoredState::Promoted, it.checkpoint),
+        StreamRecord::Promoted(it) => (StoredState::Promoting, it.checkpoint),
+    });
     let error = record.as_ref().err().map(ToString::to_string);
     let (state, checkpoint) = record.ok().unzip();
     let mut replicas = Vec::new();

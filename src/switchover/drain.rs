@@ -14,8 +14,8 @@ use std::time::Duration;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
+use super::clusters::Clusters;
 use super::known::Known;
-use super::promote::Options;
 use super::steps::Steps;
 use super::stream;
 use super::survey::Status;
@@ -31,106 +31,112 @@ use crate::{replay, replica};
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
                       entries with --accept-loss";
 
-impl Options {
-    /// Writes everything to the standby that it lacks and that can be had; the index that it is at
-    /// then.
-    ///
-    /// # Errors
-    /// If entries are missing that a member has and does not give, or files cannot be read.
-    pub(super) async fn drain(
-        &self,
-        known: &Known,
-        steps: &mut Steps<'_>,
-    ) -> Result<RaftIndex, Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let (mut held, _) = self.checkpoint(&mut standby).await?;
-        if !self.remains.data_dirs.is_empty() {
-            let from = replay::From::DataDirs(self.remains.data_dirs.clone());
-            let report = Box::pin(self.replay(from, &held)).await?;
-            steps.done(describe("the disks", &held, &report));
-            held = self.checkpoint(&mut standby).await?.0;
-        }
-        let Some((endpoint, status)) = self.survivor(known, &held) else {
-            return Ok(held.index);
-        };
-        let (primary, missing) = (self.primary.as_ref(), status.index.0 - held.index.0);
-        let Some(primary) = primary else {
-            return Ok(held.index);
-        };
-        let fetched = Box::pin(fetch(primary, endpoint)).await.map_err(|error| {
+/// Writes everything to the standby that it lacks and that can be had; the index that it is at
+/// then.
+///
+/// # Errors
+/// If entries are missing that a member has and does not give, or files cannot be read.
+pub(super) async fn drain(
+    clusters: &Clusters,
+    known: &Known,
+    steps: &mut Steps<'_>,
+) -> Result<RaftIndex, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (mut held, _) = clusters.checkpoint(&mut standby).await?;
+    if !clusters.remains.data_dirs.is_empty() {
+        let from = replay::From::DataDirs(clusters.remains.data_dirs.clone());
+        let report = Box::pin(replay(clusters, from, &held)).await?;
+        steps.done(describe("the disks", &held, &report));
+        held = clusters.checkpoint(&mut standby).await?.0;
+    }
+    let Some((endpoint, status)) = survivor(clusters, known, &held) else {
+        return Ok(held.index);
+    };
+    let (primary, missing) = (clusters.primary.as_ref(), status.index.0 - held.index.0);
+    let Some(primary) = primary else {
+        return Ok(held.index);
+    };
+    let fetched = Box::pin(fetch(primary, endpoint)).await.map_err(|error| {
+        let message = format!(
+            "entries are missing that {endpoint} has ({missing}), and it does not give them \
+             ({error}): {REMEDY}"
+        );
+        Fatal::new(error.exit, message)
+    })?;
+    let from = replay::From::Snapshot {
+        file: fetched.path().to_owned(),
+        wal: None,
+    };
+    let report = Box::pin(replay(clusters, from, &held)).await?;
+    steps.done(describe(endpoint, &held, &report));
+    Ok(report.to)
+}
+
+/// The member to take entries from that the standby lacks, if there is one.
+fn survivor<'a>(
+    clusters: &Clusters,
+    known: &'a Known,
+    held: &Checkpoint,
+) -> Option<(&'a str, &'a Status)> {
+    // One that takes writes is ahead all the time, and whoever forces a promotion knows it.
+    if clusters.remains.accepts_loss || known.primary.takes_writes() {
+        return None;
+    }
+    let (endpoint, status) = known.primary.furthest()?;
+    let completes = !held.is_whole() && status.index >= held.index;
+    // After the freeze there are only writes that were refused.
+    let has_more = known.checkpoint.frozen.is_none() && status.index > held.index;
+    (completes || has_more).then_some((endpoint, status))
+}
+
+/// Whether a standby between two states of the primary can be made whole.
+pub(super) fn can_complete(clusters: &Clusters, known: &Known) -> bool {
+    !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
+}
+
+/// Refuses at once what would fail after the question.
+pub(super) fn check_survivor(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
+    match survivor(clusters, known, &known.checkpoint) {
+        Some((endpoint, status))
+            if clusters.remains.data_dirs.is_empty() && status.version.starts_with("3.4.") =>
+        {
+            let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
             let message = format!(
-                "entries are missing that {endpoint} has ({missing}), and it does not give them \
-                 ({error}): {REMEDY}"
+                "entries are missing that {endpoint} has ({missing}), and etcd 3.4 gives them to \
+                 nobody: {REMEDY}"
             );
-            Fatal::new(error.exit, message)
-        })?;
-        let from = replay::From::Snapshot {
-            file: fetched.path().to_owned(),
-            wal: None,
-        };
-        let report = Box::pin(self.replay(from, &held)).await?;
-        steps.done(describe(endpoint, &held, &report));
-        Ok(report.to)
-    }
-
-    /// The member to take entries from that the standby lacks, if there is one.
-    fn survivor<'a>(&self, known: &'a Known, held: &Checkpoint) -> Option<(&'a str, &'a Status)> {
-        // One that takes writes is ahead all the time, and whoever forces a promotion knows it.
-        if self.remains.accepts_loss || known.primary.takes_writes() {
-            return None;
+            Err(Fatal::new(Exit::Failed, message))
         }
-        let (endpoint, status) = known.primary.furthest()?;
-        let completes = !held.is_whole() && status.index >= held.index;
-        // After the freeze there are only writes that were refused.
-        let has_more = known.checkpoint.frozen.is_none() && status.index > held.index;
-        (completes || has_more).then_some((endpoint, status))
+        Some(_) | None => Ok(()),
     }
+}
 
-    /// Whether a standby between two states of the primary can be made whole.
-    pub(super) fn can_complete(&self, known: &Known) -> bool {
-        !self.remains.data_dirs.is_empty() || self.survivor(known, &known.checkpoint).is_some()
-    }
-
-    /// Refuses at once what would fail after the question.
-    pub(super) fn check_survivor(&self, known: &Known) -> Result<(), Fatal> {
-        match self.survivor(known, &known.checkpoint) {
-            Some((endpoint, status))
-                if self.remains.data_dirs.is_empty() && status.version.starts_with("3.4.") =>
-            {
-                let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
-                let message = format!(
-                    "entries are missing that {endpoint} has ({missing}), and etcd 3.4 gives them to \
-                     nobody: {REMEDY}"
-                );
-                Err(Fatal::new(Exit::Failed, message))
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    async fn replay(&self, from: replay::From, held: &Checkpoint) -> Result<replay::Report, Fatal> {
-        let releases = held.releases.filter(|span| span.lowest == span.highest);
-        let options = replay::Options {
-            from,
-            primary_version: releases.map(|span| span.lowest),
-            primary_cluster: Some(held.primary),
-            include_undetermined: false,
-            until_index: None,
-            until_revision: None,
-            replica: replica::Options {
-                // Clients are waiting.
-                exact_replay_max: replica::HURRIED_REPLAY_MAX,
-                ..stream::options(&self.standby, &self.stream, held)?
-            },
-            dump_state: None,
-        };
-        Box::pin(replay::run(
-            self.standby.open(),
-            options,
-            CancellationToken::new(),
-        ))
-        .await
-    }
+async fn replay(
+    clusters: &Clusters,
+    from: replay::From,
+    held: &Checkpoint,
+) -> Result<replay::Report, Fatal> {
+    let releases = held.releases.filter(|span| span.lowest == span.highest);
+    let options = replay::Options {
+        from,
+        primary_version: releases.map(|span| span.lowest),
+        primary_cluster: Some(held.primary),
+        include_undetermined: false,
+        until_index: None,
+        until_revision: None,
+        replica: replica::Options {
+            // Clients are waiting.
+            exact_replay_max: replica::HURRIED_REPLAY_MAX,
+            ..stream::options(&clusters.standby, &clusters.stream, held)?
+        },
+        dump_state: None,
+    };
+    Box::pin(replay::run(
+        clusters.standby.open(),
+        options,
+        CancellationToken::new(),
+    ))
+    .await
 }
 
 /// Saves the database of a member that may have no quorum.

@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 
-use super::promote::{Options, Remains};
+use super::clusters::{Clusters, Remains};
+use super::look::look;
+use super::promote::promote;
 use super::report::Report;
 use super::steps::Done;
 use crate::client::Role;
@@ -37,52 +39,54 @@ const START_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
 
-impl Options {
-    /// Promotes a copy of the standby. Neither the standby nor the primary is changed.
-    ///
-    /// # Errors
-    /// [`Fatal`] for whatever would keep a promotion from succeeding, or the copy from running.
-    pub async fn drill(&self, place: &Place, mut show: impl FnMut(&Done)) -> Result<Report, Fatal> {
-        let began = Instant::now();
-        let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.folder);
-        let folder = folder.map_err(|error| failed("make a folder", &error))?;
-        let snapshot = folder.path().join("snapshot.db");
-        let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
-        let standby = self.standby.connect(Role::STANDBY).await?;
-        let bytes = standby.save(file).await?;
-        let user = &self.standby.user;
-        let certified = match self.standby.access {
-            Access::Certificate => Some(certificate(folder.path(), user)?),
-            // The password is the same there, and TLS is not needed on this machine.
-            Access::Password | Access::NoPassword => None,
-        };
-        let (pair, tls) = certified.unzip();
-        let copy = Copy::start(place, &folder, &snapshot, pair.as_ref())?;
-        let standby = Client {
-            endpoints: vec![copy.url.clone()],
-            session: self.standby.session.as_user(user).over(tls),
-            ..self.standby.clone()
-        };
-        let rehearsal = Self {
-            standby,
-            stream: self.stream.clone(),
-            primary: None,
-            remains: Remains::default(),
-            force: true,
-        };
-        let known = loop {
-            match Box::pin(rehearsal.look()).await {
-                Ok(known) => break known,
-                Err(error) if began.elapsed() > START_MAX => return Err(copy.explain(&error)),
-                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
-            }
-        };
-        show(&Done {
-            what: format!("copied the standby, {bytes} bytes"),
-            seconds: began.elapsed().as_secs_f64(),
-        });
-        Box::pin(rehearsal.promote(&known, show)).await
-    }
+/// Promotes a copy of the standby. Neither the standby nor the primary is changed.
+///
+/// # Errors
+/// [`Fatal`] for whatever would keep a promotion from succeeding, or the copy from running.
+pub async fn drill(
+    clusters: &Clusters,
+    place: &Place,
+    mut show: impl FnMut(&Done),
+) -> Result<Report, Fatal> {
+    let began = Instant::now();
+    let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.folder);
+    let folder = folder.map_err(|error| failed("make a folder", &error))?;
+    let snapshot = folder.path().join("snapshot.db");
+    let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
+    let standby = clusters.standby.connect(Role::STANDBY).await?;
+    let bytes = standby.save(file).await?;
+    let user = &clusters.standby.user;
+    let certified = match clusters.standby.access {
+        Access::Certificate => Some(certificate(folder.path(), user)?),
+        // The password is the same there, and TLS is not needed on this machine.
+        Access::Password | Access::NoPassword => None,
+    };
+    let (pair, tls) = certified.unzip();
+    let copy = Copy::start(place, &folder, &snapshot, pair.as_ref())?;
+    let standby = Client {
+        endpoints: vec![copy.url.clone()],
+        session: clusters.standby.session.as_user(user).over(tls),
+        ..clusters.standby.clone()
+    };
+    let rehearsal = Clusters {
+        standby,
+        stream: clusters.stream.clone(),
+        primary: None,
+        remains: Remains::default(),
+        force: true,
+    };
+    let known = loop {
+        match Box::pin(look(&rehearsal)).await {
+            Ok(known) => break known,
+            Err(error) if began.elapsed() > START_MAX => return Err(copy.explain(&error)),
+            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+        }
+    };
+    show(&Done {
+        what: format!("copied the standby, {bytes} bytes"),
+        seconds: began.elapsed().as_secs_f64(),
+    });
+    Box::pin(promote(&rehearsal, &known, show)).await
 }
 
 /// A certificate that logs this user in. The copy shows it, too, and trusts no other.

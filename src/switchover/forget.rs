@@ -2,7 +2,7 @@
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 
-use super::promote::Options;
+use super::clusters::Clusters;
 use super::steps::{Done, Steps};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::counted;
@@ -10,73 +10,81 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::AuthCall;
 use crate::pipeline::reserved;
 use crate::replica::promoted_user;
-use crate::replica::standby::{Auth as _, Etcd};
+use crate::replica::standby::{Auth as _, Etcd, Guard};
 
-impl Options {
-    /// Removes the stream's records and our user. Without them the old primary cannot be made a
-    /// standby by what differs.
-    ///
-    /// # Errors
-    /// If the stream goes on, or its promotion is not finished.
-    pub async fn forget(&self, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
-        let mut steps = Steps::new(&mut show);
-        let (client, mut standby, _) = self.let_in().await?;
-        let record = self
-            .promotion(&mut standby)
-            .await?
-            .map(|(record, _)| record);
-        if record.as_ref().is_some_and(|record| !record.is_open()) {
-            let message = "the promotion is not finished: run `etcd-syncer promote` again, or take it \
-                           back with --abort";
-            return Err(Fatal::new(Exit::Failed, message));
-        }
-        let noted = record.map(|record| record.user);
-        let noted = noted.filter(|user| !user.is_empty());
-        let user = noted.or_else(|| self.user().map(promoted_user));
-        let us = client.session.credentials().map(|ours| &ours.name);
-        let is_us = us == user.as_ref();
-        // Whoever removes itself can do nothing afterwards.
-        if !is_us {
-            remove_user(&mut standby, user.as_deref(), &mut steps).await?;
-        }
-        let cluster = client
-            .connect(Role::STANDBY.called("promoted cluster"))
-            .await?;
-        let count = self.delete_records(&cluster).await?;
-        steps.done(format!("deleted {} of ours", counted(count, "key")));
-        if is_us {
-            remove_user(&mut standby, user.as_deref(), &mut steps).await?;
-        }
-        Ok(())
+/// Removes the stream's records and our user. Without them the old primary cannot be made a
+/// standby by what differs.
+///
+/// # Errors
+/// If the stream goes on, or its promotion is not finished.
+pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
+    let mut steps = Steps::new(&mut show);
+    let (client, mut standby, _) = clusters.let_in().await?;
+    let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
+    if record.as_ref().is_some_and(|record| !record.is_open()) {
+        let message = "the promotion is not finished: run `etcd-syncer promote` again, or take it \
+                       back with --abort";
+        return Err(Fatal::new(Exit::Failed, message));
     }
+    let noted = record.map(|record| record.user);
+    let noted = noted.filter(|user| !user.is_empty());
+    let user = noted.or_else(|| clusters.user().map(promoted_user));
+    let us = client.session.credentials().map(|ours| &ours.name);
+    let is_us = us == user.as_ref();
+    // Whoever removes itself can do nothing afterwards.
+    if !is_us {
+        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
+    }
+    let cluster = client
+        .connect(Role::STANDBY.called("promoted cluster"))
+        .await?;
+    let count = delete_records(clusters, &cluster, guard).await?;
+    steps.done(format!("deleted {} of ours", counted(count, "key")));
+    if is_us {
+        remove_user(&mut standby, user.as_deref(), &mut steps).await?;
+    }
+    Ok(())
+}
 
-    async fn delete_records(&self, cluster: &Cluster) -> Result<i64, Fatal> {
-        let checkpoint = reserved::checkpoint_key(&self.stream);
-        let all = DeleteOptions::new().with_prefix();
-        let delete = Txn::new()
-            .when([Compare::version(checkpoint.as_ref(), CompareOp::Equal, 0)])
-            .and_then([TxnOp::delete(
-                reserved::stream_prefix(&self.stream),
-                Some(all),
-            )]);
-        let answer = cluster.txn(&delete).await;
-        let answer = answer.map_err(|failure| cluster.fatal("delete our keys from", &failure))?;
-        if !answer.succeeded() {
-            let message = format!(
-                "stream {:?} goes on: this cluster is a standby, and not promoted",
-                self.stream
-            );
-            return Err(Fatal::new(Exit::Failed, message));
-        }
-        let deleted = answer
-            .op_responses()
-            .into_iter()
-            .map(|answer| match answer {
-                TxnOpResponse::Delete(answer) => answer.deleted(),
-                TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
-            });
-        Ok(deleted.sum())
+async fn delete_records(
+    clusters: &Clusters,
+    cluster: &Cluster,
+    promotion: Option<Guard>,
+) -> Result<i64, Fatal> {
+    // A missing key has mod revision 0.
+    let written = match promotion {
+        Some(Guard::WrittenAt(revision)) => revision,
+        Some(_) | None => 0,
+    };
+    let checkpoint = reserved::checkpoint_key(&clusters.stream);
+    let all = DeleteOptions::new().with_prefix();
+    let delete = Txn::new()
+        .when([Compare::mod_revision(
+            checkpoint.as_ref(),
+            CompareOp::Equal,
+            written,
+        )])
+        .and_then([TxnOp::delete(
+            reserved::stream_prefix(&clusters.stream),
+            Some(all),
+        )]);
+    let answer = cluster.txn(&delete).await;
+    let answer = answer.map_err(|failure| cluster.fatal("delete our keys from", &failure))?;
+    if !answer.succeeded() {
+        let message = format!(
+            "stream {:?} goes on: this cluster is a standby, and not promoted",
+            clusters.stream
+        );
+        return Err(Fatal::new(Exit::Failed, message));
     }
+    let deleted = answer
+        .op_responses()
+        .into_iter()
+        .map(|answer| match answer {
+            TxnOpResponse::Delete(answer) => answer.deleted(),
+            TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
+        });
+    Ok(deleted.sum())
 }
 
 async fn remove_user(

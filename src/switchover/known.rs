@@ -4,7 +4,7 @@ use super::survey::Survey;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion};
-use crate::replica::standby::Leases;
+use crate::replica::standby::{Guard, Leases};
 
 /// What is known before anything is changed.
 #[derive(Debug)]
@@ -12,8 +12,8 @@ pub struct Known {
     pub cluster: ClusterId,
     /// It says that the primary is frozen only if that is still so.
     pub checkpoint: Checkpoint,
-    /// A promotion that was begun, and the revision of its record.
-    pub promotion: Option<(Promotion, i64)>,
+    /// A promotion that was begun, and the guard of its record.
+    pub promotion: Option<(Promotion, Guard)>,
     pub primary: Survey,
 }
 

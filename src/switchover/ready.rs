@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use etcd_client::AlarmType;
 
 use super::advice::Advice;
+use super::clusters::Clusters;
 use super::known::Known;
-use super::promote::Options;
+use super::promote::raise_index;
 use super::steps::Steps;
 use super::{still, stream};
 use crate::client::{Cluster, aloud};
@@ -52,215 +53,229 @@ pub enum Course {
     Merging,
 }
 
-impl Options {
-    /// Makes sure that the primary can be frozen, and that the standby follows it.
-    ///
-    /// # Errors
-    /// If not, with the remedy.
-    pub async fn ready_to_switch(&self, known: &Known) -> Result<Course, Fatal> {
-        if known.promotion.is_some() {
-            return Ok(Course::Exact);
-        }
-        let primary = self.connect().await?;
-        primary.must_be_root().await.map_err(|error| {
-            let message = format!("{error}; --primary-user must have role root to freeze it");
-            Fatal::new(error.exit, message)
-        })?;
-        if !self.frozen_for(&primary, known.cluster).await?.is_empty() {
-            return Ok(Course::Exact);
-        }
-        self.wait_for_standby(&primary, Course::Exact).await
+/// Makes sure that the primary can be frozen, and that the standby follows it.
+///
+/// # Errors
+/// If not, with the remedy.
+pub async fn ready_to_switch(clusters: &Clusters, known: &Known) -> Result<Course, Fatal> {
+    if known.promotion.is_some() {
+        return Ok(Course::Exact);
     }
+    let primary = clusters.connect().await?;
+    primary.must_be_root().await.map_err(|error| {
+        let message = format!("{error}; --primary-user must have role root to freeze it");
+        Fatal::new(error.exit, message)
+    })?;
+    if !clusters
+        .frozen_for(&primary, known.cluster)
+        .await?
+        .is_empty()
+    {
+        return Ok(Course::Exact);
+    }
+    wait_for_standby(clusters, &primary, Course::Exact).await
+}
 
-    /// Waits until the standby gets what the primary writes within a moment: the primary is not
-    /// frozen for longer than that. Ends early if only merged revisions can get it there, unless
-    /// `course` allows them.
-    async fn wait_for_standby(&self, primary: &Cluster, course: Course) -> Result<Course, Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let is_aligned = self.checkpoint(&mut standby).await?.0.aligned;
-        let steering = async {
-            match course {
-                Course::Exact if is_aligned => self.falls_behind(primary, &mut standby).await,
-                Course::Exact => std::future::pending().await,
-                Course::Merging => loop {
-                    still::hurry(&mut standby, &self.stream).await;
-                    tokio::time::sleep(ASK_EVERY).await;
-                },
-            }
+/// Waits until the standby gets what the primary writes within a moment: the primary is not
+/// frozen for longer than that. Ends early if only merged revisions can get it there, unless
+/// `course` allows them.
+async fn wait_for_standby(
+    clusters: &Clusters,
+    primary: &Cluster,
+    course: Course,
+) -> Result<Course, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let is_aligned = clusters.checkpoint(&mut standby).await?.0.aligned;
+    let steering = async {
+        match course {
+            Course::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
+            Course::Exact => std::future::pending().await,
+            Course::Merging => loop {
+                still::hurry(&mut standby, &clusters.stream).await;
+                tokio::time::sleep(ASK_EVERY).await;
+            },
+        }
+    };
+    tokio::select! {
+        close = Box::pin(until_close(clusters, primary)) => close.map(|()| course),
+        behind = Box::pin(steering) => behind.map(|()| Course::Merging),
+    }
+}
+
+/// Returns once the standby is written, and will not catch up in time at that pace.
+async fn falls_behind(
+    clusters: &Clusters,
+    primary: &Cluster,
+    standby: &mut Etcd,
+) -> Result<(), Fatal> {
+    let (began, mut before) = (Instant::now(), None);
+    loop {
+        let held = clusters.checkpoint(standby).await?.0.revision.0;
+        let about = primary.about().await;
+        let gap = about
+            .map_err(|failure| primary.fatal("ask", &failure))?
+            .revision
+            - held;
+        let is_late = began.elapsed() > EXACT_WITHIN;
+        if before.is_some_and(|(then, was)| held > then && gap > GAP_MIN && (gap >= was || is_late))
+        {
+            return Ok(());
+        }
+        before = Some((held, gap));
+        tokio::time::sleep(COMPARE_EVERY).await;
+    }
+}
+
+async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let (began, mut owed_before) = (Instant::now(), i64::MAX);
+    loop {
+        let asked = Instant::now();
+        // The question is an entry of the log, and so it is what the standby must get.
+        let question = question::member(fastrand::u32(..));
+        check_alarms(&primary.alarms_asked_as(question).await?)?;
+        let index = primary.index().await?;
+        let late = stream::follows(&mut standby, &clusters.stream, (question, index)).await?;
+        if let Some(why) = late {
+            return Err(Fatal::new(Exit::Failed, why));
+        }
+        let behind = asked.elapsed();
+        let owed = owed(clusters, &mut standby).await?;
+        let is_late = began.elapsed() > CLOSE_WITHIN;
+        // Waiting helps no more. A frozen primary lets the standby catch up.
+        let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
+        let (behind_max, owed_max) = match is_closest {
+            true => (BEHIND_LIMIT, OWED_LIMIT),
+            false => (CLOSE, OWED_MAX),
         };
-        tokio::select! {
-            close = Box::pin(self.until_close(primary)) => close.map(|()| course),
-            behind = Box::pin(steering) => behind.map(|()| Course::Merging),
+        if behind <= behind_max && owed <= owed_max {
+            return Ok(());
+        }
+        if is_late {
+            let message = format!(
+                "the standby is {behind:.0?} behind and lacks {}, and comes no closer: \
+                 switch when the primary has less to do",
+                counted(owed, "revision")
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        owed_before = owed;
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// The same, by merging revisions if it must be.
+async fn bring_close(
+    clusters: &Clusters,
+    primary: &Cluster,
+    course: &mut Course,
+) -> Result<(), Fatal> {
+    loop {
+        let waiting = Box::pin(wait_for_standby(clusters, primary, *course));
+        let needed = aloud("waiting until the standby follows closely", waiting).await?;
+        if std::mem::replace(course, needed) == needed {
+            return Ok(());
         }
     }
+}
 
-    /// Returns once the standby is written, and will not catch up in time at that pace.
-    async fn falls_behind(&self, primary: &Cluster, standby: &mut Etcd) -> Result<(), Fatal> {
-        let (began, mut before) = (Instant::now(), None);
-        loop {
-            let held = self.checkpoint(standby).await?.0.revision.0;
-            let about = primary.about().await;
-            let gap = about
-                .map_err(|failure| primary.fatal("ask", &failure))?
-                .revision
-                - held;
-            let is_late = began.elapsed() > EXACT_WITHIN;
-            if before
-                .is_some_and(|(then, was)| held > then && gap > GAP_MIN && (gap >= was || is_late))
-            {
-                return Ok(());
-            }
-            before = Some((held, gap));
-            tokio::time::sleep(COMPARE_EVERY).await;
+/// Revisions that an aligned standby lacks: clients would wait until they are made.
+async fn owed(clusters: &Clusters, standby: &mut Etcd) -> Result<i64, Fatal> {
+    let (checkpoint, _) = clusters.checkpoint(standby).await?;
+    let now = standby.about().await?.revision;
+    Ok(match checkpoint.aligned {
+        true => checkpoint.revision.0 - now,
+        false => 0,
+    })
+}
+
+/// What a switch-over would mean for clients now, and which users could not log in.
+///
+/// # Errors
+/// If the standby cannot be read.
+pub async fn clients(
+    clusters: &Clusters,
+    course: Course,
+) -> Result<(Advice, BTreeSet<String>), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let found = shortfall(&mut standby, &clusters.stream).await?;
+    let advice = match found.strayed {
+        Some(strayed) => Advice::of_whole(found.is_merged || course == Course::Merging, strayed),
+        None => Advice::Ahead,
+    };
+    Ok((advice, found.locked_out))
+}
+
+/// Does what takes long and disturbs nobody, and ends with a standby that follows closely.
+pub(super) async fn prepare(
+    clusters: &Clusters,
+    primary: &Cluster,
+    mut course: Course,
+    kept: &Kept,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    bring_close(clusters, primary, &mut course).await?;
+    for _ in 0..PREPARED_MAX {
+        let began_at = primary.index().await?;
+        Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
+        bring_close(clusters, primary, &mut course).await?;
+        let now = primary.index().await?;
+        if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
+            break;
         }
     }
+    Ok(())
+}
 
-    async fn until_close(&self, primary: &Cluster) -> Result<(), Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let (began, mut owed_before) = (Instant::now(), i64::MAX);
-        loop {
-            let asked = Instant::now();
-            // The question is an entry of the log, and so it is what the standby must get.
-            let question = question::member(fastrand::u32(..));
-            check_alarms(&primary.alarms_asked_as(question).await?)?;
-            let index = primary.index().await?;
-            let late = stream::follows(&mut standby, &self.stream, (question, index)).await?;
-            if let Some(why) = late {
-                return Err(Fatal::new(Exit::Failed, why));
-            }
-            let behind = asked.elapsed();
-            let owed = self.owed(&mut standby).await?;
-            let is_late = began.elapsed() > CLOSE_WITHIN;
-            // Waiting helps no more. A frozen primary lets the standby catch up.
-            let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
-            let (behind_max, owed_max) = match is_closest {
-                true => (BEHIND_LIMIT, OWED_LIMIT),
-                false => (CLOSE, OWED_MAX),
-            };
-            if behind <= behind_max && owed <= owed_max {
-                return Ok(());
-            }
-            if is_late {
-                let message = format!(
-                    "the standby is {behind:.0?} behind and lacks {}, and comes no closer: \
-                     switch when the primary has less to do",
-                    counted(owed, "revision")
-                );
-                return Err(Fatal::new(Exit::Failed, message));
-            }
-            owed_before = owed;
-            tokio::time::sleep(ASK_EVERY).await;
-        }
+async fn prepare_at(
+    clusters: &Clusters,
+    index: RaftIndex,
+    primary: &Cluster,
+    kept: &Kept,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let leases = leases_of(&mut standby, &clusters.stream).await?;
+    let granting = kept.grant(&mut standby, &leases);
+    aloud("granting leases", granting).await?;
+    steps.done(format!(
+        "granted {}, without keys",
+        counted(leases.len(), "lease")
+    ));
+    steps.done("began to raise revision and raft index: clients still write".to_owned());
+    let raising = raise_index(clusters, index, INDEX_RAISED_MAX);
+    let revision = Box::pin(raise_revision(clusters, primary, &mut standby));
+    let (raised, revision) = aloud(
+        "raising revision and raft index",
+        futures_util::future::join(raising, revision),
+    )
+    .await;
+    steps.done(raised);
+    if let Some(revision) = revision? {
+        steps.done(revision);
     }
+    Ok(())
+}
 
-    /// The same, by merging revisions if it must be.
-    async fn bring_close(&self, primary: &Cluster, course: &mut Course) -> Result<(), Fatal> {
-        loop {
-            let waiting = Box::pin(self.wait_for_standby(primary, *course));
-            let needed = aloud("waiting until the standby follows closely", waiting).await?;
-            if std::mem::replace(course, needed) == needed {
-                return Ok(());
-            }
-        }
+/// Raises the revision of a standby that does not have the primary's.
+async fn raise_revision(
+    clusters: &Clusters,
+    primary: &Cluster,
+    standby: &mut Etcd,
+) -> Result<Option<String>, Fatal> {
+    if clusters.checkpoint(standby).await?.0.aligned {
+        return Ok(None);
     }
-
-    /// Revisions that an aligned standby lacks: clients would wait until they are made.
-    async fn owed(&self, standby: &mut Etcd) -> Result<i64, Fatal> {
-        let (checkpoint, _) = self.checkpoint(standby).await?;
-        let now = standby.about().await?.revision;
-        Ok(match checkpoint.aligned {
-            true => checkpoint.revision.0 - now,
-            false => 0,
-        })
+    let (revision, _) = primary.size().await?;
+    let padding = reserved::padding_key(&clusters.stream);
+    let now = standby.about().await?.revision;
+    if revision - now > RAISED_MAX {
+        let what = format!("left the standby's revision at {now}, far below {revision}");
+        return Ok(Some(what));
     }
-
-    /// What a switch-over would mean for clients now, and which users could not log in.
-    ///
-    /// # Errors
-    /// If the standby cannot be read.
-    pub async fn clients(&self, course: Course) -> Result<(Advice, BTreeSet<String>), Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let found = shortfall(&mut standby, &self.stream).await?;
-        let advice = match found.strayed {
-            Some(strayed) => {
-                Advice::of_whole(found.is_merged || course == Course::Merging, strayed)
-            }
-            None => Advice::Ahead,
-        };
-        Ok((advice, found.locked_out))
-    }
-
-    /// Does what takes long and disturbs nobody, and ends with a standby that follows closely.
-    pub(super) async fn prepare(
-        &self,
-        primary: &Cluster,
-        mut course: Course,
-        kept: &Kept,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Fatal> {
-        self.bring_close(primary, &mut course).await?;
-        for _ in 0..PREPARED_MAX {
-            let began_at = primary.index().await?;
-            Box::pin(self.prepare_at(began_at, primary, kept, steps)).await?;
-            self.bring_close(primary, &mut course).await?;
-            let now = primary.index().await?;
-            if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    async fn prepare_at(
-        &self,
-        index: RaftIndex,
-        primary: &Cluster,
-        kept: &Kept,
-        steps: &mut Steps<'_>,
-    ) -> Result<(), Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let leases = leases_of(&mut standby, &self.stream).await?;
-        let granting = kept.grant(&mut standby, &leases);
-        aloud("granting leases", granting).await?;
-        steps.done(format!(
-            "granted {}, without keys",
-            counted(leases.len(), "lease")
-        ));
-        steps.done("began to raise revision and raft index: clients still write".to_owned());
-        let raising = self.raise_index(index, INDEX_RAISED_MAX);
-        let revision = Box::pin(self.raise_revision(primary, &mut standby));
-        let (raised, revision) = aloud(
-            "raising revision and raft index",
-            futures_util::future::join(raising, revision),
-        )
-        .await;
-        steps.done(raised);
-        if let Some(revision) = revision? {
-            steps.done(revision);
-        }
-        Ok(())
-    }
-
-    /// Raises the revision of a standby that does not have the primary's.
-    async fn raise_revision(
-        &self,
-        primary: &Cluster,
-        standby: &mut Etcd,
-    ) -> Result<Option<String>, Fatal> {
-        if self.checkpoint(standby).await?.0.aligned {
-            return Ok(None);
-        }
-        let (revision, _) = primary.size().await?;
-        let padding = reserved::padding_key(&self.stream);
-        let now = standby.about().await?.revision;
-        if revision - now > RAISED_MAX {
-            let what = format!("left the standby's revision at {now}, far below {revision}");
-            return Ok(Some(what));
-        }
-        let raised = standby.raise_revision(&padding, None, revision + MARGIN);
-        let raised = raised.await?;
-        Ok(Some(format!("raised the standby's revision to {raised}")))
-    }
+    let raised = standby.raise_revision(&padding, None, revision + MARGIN);
+    let raised = raised.await?;
+    Ok(Some(format!("raised the standby's revision to {raised}")))
 }
 
 /// A primary that has an alarm cannot be frozen.

@@ -30,8 +30,7 @@ pub(super) async fn checkpoint(
         Fatal::new(Exit::Fenced, message)
     };
     let stored = stored?.ok_or_else(gone)?;
-    let checkpoint = Checkpoint::decode(&stored.value);
-    let checkpoint = checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    let checkpoint = replica::following(&stored.value, Exit::Fenced)?;
     Ok((checkpoint, stored.mod_revision))
 }
 

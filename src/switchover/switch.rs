@@ -10,13 +10,16 @@
 
 use std::time::{Duration, Instant};
 
+use super::clusters::Clusters;
+use super::hold::keep_leases;
 use super::known::Known;
-use super::promote::Options;
-use super::ready::{Course, INDEX_RAISED_MAX};
+use super::promote::{finish, promote_alone, raise_index, take, told};
+use super::ready::{Course, INDEX_RAISED_MAX, prepare};
 use super::report::Report;
 use super::steps::{Done, Steps};
-use crate::client::{Cluster, Role};
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use super::thaw::{begin_thaw, wait_for_thaw};
+use crate::client::Cluster;
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
@@ -38,251 +41,208 @@ enum Left {
     Promotion,
 }
 
-impl Options {
-    /// Moves clients from the primary to the standby. Without an error the primary stays frozen.
-    ///
-    /// # Errors
-    /// [`Fatal`]. Before the standby is fenced the primary goes on as if nothing had happened;
-    /// after that the same command goes on, or [`Options::call_off`] takes it back.
-    pub async fn switch(
-        &self,
-        known: &Known,
-        course: Course,
-        mut show: impl FnMut(&Done),
-    ) -> Result<Report, Fatal> {
-        let switching = self.switch_alone(known, course, Steps::new(&mut show));
-        let mut report = match Box::pin(switching).await {
-            Err(error) if error.exit == Exit::Fenced => {
-                return Err(self.told().await.unwrap_or(error));
-            }
-            done => done?,
-        };
-        // Between the preparation and the freeze clients may have written more than was expected.
-        let mut steps = Steps::new(&mut show);
-        let index = RaftIndex(report.index);
-        steps.done(self.raise_index(index, INDEX_RAISED_MAX).await);
-        report.steps.extend(steps.into_done());
-        Ok(report)
-    }
+/// Moves clients from the primary to the standby. Without an error the primary stays frozen.
+///
+/// # Errors
+/// [`Fatal`]. Before the standby is fenced the primary goes on as if nothing had happened;
+/// after that the same command goes on, or [`super::call_off`] takes it back.
+pub async fn switch(
+    clusters: &Clusters,
+    known: &Known,
+    course: Course,
+    mut show: impl FnMut(&Done),
+) -> Result<Report, Fatal> {
+    let switching = switch_alone(clusters, known, course, Steps::new(&mut show));
+    let mut report = match Box::pin(switching).await {
+        Err(error) if error.exit == Exit::Fenced => {
+            return Err(told(clusters).await.unwrap_or(error));
+        }
+        done => done?,
+    };
+    // Between the preparation and the freeze clients may have written more than was expected.
+    let mut steps = Steps::new(&mut show);
+    let index = RaftIndex(report.index);
+    steps.done(raise_index(clusters, index, INDEX_RAISED_MAX).await);
+    report.steps.extend(steps.into_done());
+    Ok(report)
+}
 
-    async fn switch_alone(
-        &self,
-        known: &Known,
-        course: Course,
-        mut steps: Steps<'_>,
-    ) -> Result<Report, Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        let promotion = self.promotion(&mut standby).await?;
-        if promotion.is_some() != known.promotion.is_some() {
-            let message = "somebody else is promoting this standby, or has done so just now";
-            return Err(Fatal::new(Exit::Fenced, message));
-        }
-        if promotion
-            .as_ref()
-            .is_some_and(|(record, _)| record.is_open())
-        {
-            return Box::pin(self.promote_alone(known, steps)).await;
-        }
-        let primary = self.connect().await?;
-        if promotion.is_some() {
-            self.wait_for_thaw().await?;
-        }
-        let before = self.frozen_for(&primary, known.cluster).await?;
-        if let Some((record, _)) = promotion {
-            if !is_last(&record.checkpoint, &before) {
-                let message = "the standby was fenced, and the primary takes writes that it will never \
-                               get: take that back with --abort, start the syncer and switch again";
-                return Err(Fatal::new(Exit::Failed, message));
-            }
-            let promoting = Box::pin(self.promote_alone(known, steps));
-            return promoting.await.map_err(stays_frozen);
-        }
-        let kept = Kept::default();
-        let _renewing = self.keep_leases(&kept);
-        if before.is_empty() {
-            Box::pin(self.prepare(&primary, course, &kept, &mut steps)).await?;
-        }
-        let began = Instant::now();
-        let opening = self.freeze_and_open(&primary, &before, known, (kept, steps));
-        let mut report = Box::pin(opening).await?;
-        let seconds = began.elapsed().as_secs_f64();
-        report.seconds_without_writes = before.is_empty().then_some(seconds);
-        Ok(report)
+async fn switch_alone(
+    clusters: &Clusters,
+    known: &Known,
+    course: Course,
+    mut steps: Steps<'_>,
+) -> Result<Report, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let promotion = clusters.promotion(&mut standby).await?;
+    if promotion.is_some() != known.promotion.is_some() {
+        let message = "somebody else is promoting this standby, or has done so just now";
+        return Err(Fatal::new(Exit::Fenced, message));
     }
-
-    /// What clients wait for. The primary may be frozen for these members already.
-    async fn freeze_and_open(
-        &self,
-        primary: &Cluster,
-        before: &[MemberId],
-        known: &Known,
-        (kept, mut steps): (Kept, Steps<'_>),
-    ) -> Result<Report, Fatal> {
-        let own = freeze::member(known.cluster, &self.stream, fastrand::u16(..));
-        let members = [before, &[own]].concat();
-        let freezing = Box::pin(self.freeze(primary, own, &members, &mut steps));
-        let frozen = tokio::time::timeout(TAKEN_MAX, freezing).await;
-        let replica = match frozen.unwrap_or_else(|_| Err(no_answer(TAKEN_MAX))) {
-            Ok(replica) => replica,
-            Err(error) => return Err(Box::pin(self.thawed(own, &error)).await),
-        };
-        // From now on somebody else may go on with the promotion, and rely on our alarms.
-        let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
-        let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
-        let mut promoting = fenced.map_err(stays_frozen)?;
-        promoting.keep(kept);
-        steps.done("fenced: no syncer or replay can write any more".to_owned());
-        let frozen_by = async {
-            self.wait_for_thaw().await?;
-            self.connect().await?.frozen_by().await
-        };
-        let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
-        frozen_by.retain(|member| members.contains(member));
-        if !is_last(&promoting.record().checkpoint, &frozen_by) {
-            let abandoned = promoting.abandon(self.user()).await;
-            abandoned.map_err(stays_frozen)?;
-            let message = "somebody let the primary take writes again: the standby was left as it was; \
-                           start the syncer again";
-            let error = Fatal::new(Exit::Failed, message);
-            return Err(Box::pin(self.thawed(own, &error)).await);
-        }
-        let resting = std::future::ready(Ok(()));
-        let finishing = Box::pin(self.finish(&mut promoting, known, resting, steps));
-        finishing.await.map_err(stays_frozen)
+    if promotion
+        .as_ref()
+        .is_some_and(|(record, _)| record.is_open())
+    {
+        return Box::pin(promote_alone(clusters, known, steps)).await;
     }
+    let primary = clusters.connect().await?;
+    if promotion.is_some() {
+        wait_for_thaw(clusters).await?;
+    }
+    let before = clusters.frozen_for(&primary, known.cluster).await?;
+    if let Some((record, _)) = promotion {
+        if !is_last(&record.checkpoint, &before) {
+            let message = "the standby was fenced, and the primary takes writes that it will never \
+                           get: take that back with --abort, start the syncer and switch again";
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let promoting = Box::pin(promote_alone(clusters, known, steps));
+        return promoting.await.map_err(stays_frozen);
+    }
+    let kept = Kept::default();
+    let _renewing = keep_leases(clusters, &kept);
+    if before.is_empty() {
+        Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?;
+    }
+    let began = Instant::now();
+    let opening = freeze_and_open(clusters, &primary, &before, known, (kept, steps));
+    let mut report = Box::pin(opening).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    report.seconds_without_writes = before.is_empty().then_some(seconds);
+    Ok(report)
+}
 
-    /// Ends writes on the primary by alarms for `own`, waits until the standby has all of them, and
-    /// takes the stream over.
-    async fn freeze(
-        &self,
-        primary: &Cluster,
-        own: MemberId,
-        members: &[MemberId],
-        steps: &mut Steps<'_>,
-    ) -> Result<Replica<Etcd>, Fatal> {
-        let (mut standby, _) = self.standby().await?;
-        primary.freeze(own).await?;
-        steps.done("froze the primary: it takes no writes any more".to_owned());
-        let began = Instant::now();
-        let checkpoint = loop {
-            let (checkpoint, _) = self.checkpoint(&mut standby).await?;
-            if is_last(&checkpoint, members) {
-                break checkpoint;
-            }
-            if began.elapsed() > FROZEN_MAX {
-                let why = why_late(primary, &mut standby, own).await;
-                let message = format!(
-                    "the standby is at index {} and did not get all entries within {FROZEN_MAX:?}: {why}",
-                    checkpoint.index
-                );
-                return Err(Fatal::new(Exit::Failed, message));
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        };
-        let (revision, _) = primary.size().await?;
-        if Revision(revision) != checkpoint.revision {
+/// What clients wait for. The primary may be frozen for these members already.
+async fn freeze_and_open(
+    clusters: &Clusters,
+    primary: &Cluster,
+    before: &[MemberId],
+    known: &Known,
+    (kept, mut steps): (Kept, Steps<'_>),
+) -> Result<Report, Fatal> {
+    let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
+    let members = [before, &[own]].concat();
+    let freezing = Box::pin(freeze(clusters, primary, own, &members, &mut steps));
+    let frozen = tokio::time::timeout(TAKEN_MAX, freezing).await;
+    let replica = match frozen.unwrap_or_else(|_| Err(no_answer(TAKEN_MAX))) {
+        Ok(replica) => replica,
+        Err(error) => return Err(Box::pin(thawed(clusters, own, &error)).await),
+    };
+    // From now on somebody else may go on with the promotion, and rely on our alarms.
+    let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
+    let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
+    let mut promoting = fenced.map_err(stays_frozen)?;
+    promoting.keep(kept);
+    steps.done("fenced: no syncer or replay can write any more".to_owned());
+    let frozen_by = async {
+        wait_for_thaw(clusters).await?;
+        clusters.connect().await?.frozen_by().await
+    };
+    let mut frozen_by = Box::pin(frozen_by).await.map_err(stays_frozen)?;
+    frozen_by.retain(|member| members.contains(member));
+    if !is_last(&promoting.record().checkpoint, &frozen_by) {
+        let abandoned = promoting.abandon(clusters.user()).await;
+        abandoned.map_err(stays_frozen)?;
+        let message = "somebody let the primary take writes again: the standby was left as it was; \
+                       start the syncer again";
+        let error = Fatal::new(Exit::Failed, message);
+        return Err(Box::pin(thawed(clusters, own, &error)).await);
+    }
+    let resting = std::future::ready(Ok(()));
+    let finishing = Box::pin(finish(clusters, &mut promoting, known, resting, steps));
+    finishing.await.map_err(stays_frozen)
+}
+
+/// Ends writes on the primary by alarms for `own`, waits until the standby has all of them, and
+/// takes the stream over.
+async fn freeze(
+    clusters: &Clusters,
+    primary: &Cluster,
+    own: MemberId,
+    members: &[MemberId],
+    steps: &mut Steps<'_>,
+) -> Result<Replica<Etcd>, Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    primary.freeze(own).await?;
+    steps.done("froze the primary: it takes no writes any more".to_owned());
+    let began = Instant::now();
+    let checkpoint = loop {
+        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+        if is_last(&checkpoint, members) {
+            break checkpoint;
+        }
+        if began.elapsed() > FROZEN_MAX {
+            let why = why_late(primary, &mut standby, own).await;
             let message = format!(
-                "the primary is at revision {revision}, and the standby holds {}: they differ",
-                checkpoint.revision
+                "the standby is at index {} and did not get all entries within {FROZEN_MAX:?}: {why}",
+                checkpoint.index
             );
             return Err(Fatal::new(Exit::Failed, message));
         }
-        steps.done(format!(
-            "the standby holds everything, up to revision {revision}"
-        ));
-        Box::pin(self.take(standby, steps)).await
-    }
-
-    /// Clears our own alarms after an error, unless somebody else promotes the standby, and says
-    /// what came of it.
-    async fn thawed(&self, own: MemberId, error: &Fatal) -> Fatal {
-        let now = match Box::pin(self.thaw_own(own)).await {
-            Ok(Left::Nothing) => {
-                "called off, and the primary takes writes again: see that the syncer still runs".to_owned()
-            }
-            Ok(Left::Frozen) => {
-                "called off, and the primary stays frozen, as somebody else froze it, too: run this \
-                 again, or `etcd-syncer switch --abort`"
-                    .to_owned()
-            }
-            Ok(Left::Promotion) => {
-                "the primary stays frozen, as somebody else promotes this standby or has done so: run \
-                 this again to see what came of it"
-                    .to_owned()
-            }
-            Err(why) => {
-                format!("THE PRIMARY MAY STILL BE FROZEN ({why}): run `etcd-syncer switch --abort`")
-            }
-        };
-        Fatal::new(error.exit, format!("{error}; {now}"))
-    }
-
-    async fn thaw_own(&self, own: MemberId) -> Result<Left, Fatal> {
-        let clearing = async {
-            let primary = self.connect().await?;
-            primary.thaw(&[own]).await?;
-            Ok(match primary.half_frozen_by().await?.is_empty() {
-                true => Left::Nothing,
-                false => Left::Frozen,
-            })
-        };
-        let thaw = match self.begin_thaw().await {
-            Ok(thaw) => thaw,
-            // Nobody can promote it now, and the primary is not to wait for it.
-            Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
-            Err(failure) => return Err(failure.into()),
-        };
-        let looking = async {
-            let (mut standby, _) = self.standby().await?;
-            match self.promotion(&mut standby).await? {
-                Some(_) => Ok(Left::Promotion),
-                None => clearing.await,
-            }
-        };
-        Box::pin(thaw.finish(looking)).await
-    }
-
-    pub(super) async fn connect(&self) -> Result<Cluster, Fatal> {
-        let Some(primary) = &self.primary else {
-            let message = "--primary-endpoints is missing: the primary is frozen through them";
-            return Err(Fatal::new(Exit::Usage, message));
-        };
-        primary.connect(Role::PRIMARY).await
-    }
-
-    /// The members by which the primary is frozen for this standby.
-    ///
-    /// # Errors
-    /// If it is frozen for another one, too.
-    pub(super) async fn frozen_for(
-        &self,
-        primary: &Cluster,
-        standby: ClusterId,
-    ) -> Result<Vec<MemberId>, Fatal> {
-        let members = primary.frozen_by().await?;
-        let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &self.stream);
-        match members.iter().all(is_ours) {
-            true => Ok(members),
-            false => Err(self.frozen_for_another()),
-        }
-    }
-
-    /// Its clients must not write to two clusters.
-    pub(super) fn frozen_for_another(&self) -> Fatal {
+        tokio::time::sleep(LOOK_EVERY).await;
+    };
+    let (revision, _) = primary.size().await?;
+    if Revision(revision) != checkpoint.revision {
         let message = format!(
-            "the primary is frozen for another standby, which clients may use by now: go on with that \
-             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, {}",
-            self.disarm()
+            "the primary is at revision {revision}, and the standby holds {}: they differ",
+            checkpoint.revision
         );
-        Fatal::new(Exit::Failed, message)
+        return Err(Fatal::new(Exit::Failed, message));
     }
+    steps.done(format!(
+        "the standby holds everything, up to revision {revision}"
+    ));
+    Box::pin(take(clusters, standby, steps)).await
+}
 
-    /// What lets the primary take writes again without asking any standby.
-    pub(super) fn disarm(&self) -> String {
-        let primary = self.primary.as_ref();
-        let etcdctl = primary.map_or("etcdctl".to_owned(), |primary| primary.reached.etcdctl());
-        format!("`{etcdctl} alarm disarm` lets the primary take writes again")
-    }
+/// Clears our own alarms after an error, unless somebody else promotes the standby, and says
+/// what came of it.
+async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
+    let now = match Box::pin(thaw_own(clusters, own)).await {
+        Ok(Left::Nothing) => {
+            "called off, and the primary takes writes again: see that the syncer still runs"
+                .to_owned()
+        }
+        Ok(Left::Frozen) => {
+            "called off, and the primary stays frozen, as somebody else froze it, too: run this \
+             again, or `etcd-syncer switch --abort`"
+                .to_owned()
+        }
+        Ok(Left::Promotion) => {
+            "the primary stays frozen, as somebody else promotes this standby or has done so: run \
+             this again to see what came of it"
+                .to_owned()
+        }
+        Err(why) => {
+            format!("THE PRIMARY MAY STILL BE FROZEN ({why}): run `etcd-syncer switch --abort`")
+        }
+    };
+    Fatal::new(error.exit, format!("{error}; {now}"))
+}
+
+async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
+    let clearing = async {
+        let primary = clusters.connect().await?;
+        primary.thaw(&[own]).await?;
+        Ok(match primary.half_frozen_by().await?.is_empty() {
+            true => Left::Nothing,
+            false => Left::Frozen,
+        })
+    };
+    let thaw = match begin_thaw(clusters).await {
+        Ok(thaw) => thaw,
+        // Nobody can promote it now, and the primary is not to wait for it.
+        Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
+        Err(failure) => return Err(failure.into()),
+    };
+    let looking = async {
+        let (mut standby, _) = clusters.standby().await?;
+        match clusters.promotion(&mut standby).await? {
+            Some(_) => Ok(Left::Promotion),
+            None => clearing.await,
+        }
+    };
+    Box::pin(thaw.finish(looking)).await
 }
 
 /// True if the standby's last entry is the one that froze the primary, for one of these members.

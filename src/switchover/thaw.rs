@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::promote::Options;
+use super::clusters::Clusters;
 use super::survey::Survey;
 use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
@@ -35,68 +35,67 @@ pub(super) struct Thawing {
     until: Instant,
 }
 
-impl Options {
-    /// Keeps others from opening the standby, unless it is fenced already: that is to be looked at
-    /// next.
-    ///
-    /// # Errors
-    /// If the standby does not answer, or somebody else does the same for long.
-    pub(super) async fn begin_thaw(&self) -> Result<Thawing, Failure> {
-        let (mut standby, _) = self.standby().await?;
-        let lease = thaw_of(&self.stream);
-        let patience = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
-        loop {
-            let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
-            let lease = match standby.grant(&[(lease, i64::from(TTL))]).await.pop() {
-                Some(Err(Failure::Already(_))) if Instant::now() < patience => {
-                    sleep(LOOK_EVERY).await;
-                    continue;
-                }
-                Some(Err(Failure::NoSpace(_))) => None,
-                Some(Err(failure)) => return Err(failure),
-                Some(Ok(())) | None => Some(lease),
-            };
-            return Ok(Thawing {
-                standby,
-                lease,
-                until,
-            });
-        }
-    }
-
-    /// Waits until nobody thaws the primary who may not have seen that the standby is fenced.
-    ///
-    /// # Errors
-    /// If the standby refuses us, or does not answer for long.
-    pub(super) async fn wait_for_thaw(&self) -> Result<(), Failure> {
-        let (mut standby, _) = self.standby().await?;
-        let patience = Instant::now() + ANSWERS_WITHIN;
-        loop {
-            match standby.is_granted(thaw_of(&self.stream)).await {
-                Ok(false) => return Ok(()),
-                Ok(true) => {}
-                Err(failure)
-                    if failure.suggests_another_endpoint() && Instant::now() < patience =>
-                {
-                    standby.try_another_endpoint();
-                }
-                Err(failure) => return Err(failure),
+/// Keeps others from opening the standby, unless it is fenced already: that is to be looked at
+/// next.
+///
+/// # Errors
+/// If the standby does not answer, or somebody else does the same for long.
+pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> {
+    let (mut standby, _) = clusters.standby().await?;
+    let lease = thaw_of(&clusters.stream);
+    let patience = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
+    loop {
+        let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
+        let lease = match standby.grant(&[(lease, i64::from(TTL))]).await.pop() {
+            Some(Err(Failure::Already(_))) if Instant::now() < patience => {
+                sleep(LOOK_EVERY).await;
+                continue;
             }
-            sleep(LOOK_EVERY).await;
-        }
+            Some(Err(Failure::NoSpace(_))) => None,
+            Some(Err(failure)) => return Err(failure),
+            Some(Ok(())) | None => Some(lease),
+        };
+        return Ok(Thawing {
+            standby,
+            lease,
+            until,
+        });
     }
+}
 
-    /// Fails if the primary takes writes, as it may do again since it was asked. It is asked at
-    /// once, in case that members hang for some seconds.
-    pub(super) fn must_rest(&self, is_asked: bool) -> impl Future<Output = Result<(), Fatal>> {
-        let primary = self.primary.clone().filter(|_| is_asked);
-        let asking = tokio::spawn(async move { Survey::ask(primary.as_ref()).await });
-        async {
-            match asking.await {
-                Ok(survey) if !survey.takes_writes() => Ok(()),
-                Ok(_) => Err(Fatal::new(Exit::Failed, TAKES_WRITES)),
-                Err(error) => Err(Fatal::new(Exit::Failed, error)),
+/// Waits until nobody thaws the primary who may not have seen that the standby is fenced.
+///
+/// # Errors
+/// If the standby refuses us, or does not answer for long.
+pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
+    let (mut standby, _) = clusters.standby().await?;
+    let patience = Instant::now() + ANSWERS_WITHIN;
+    loop {
+        match standby.is_granted(thaw_of(&clusters.stream)).await {
+            Ok(false) => return Ok(()),
+            Ok(true) => {}
+            Err(failure) if failure.suggests_another_endpoint() && Instant::now() < patience => {
+                standby.try_another_endpoint();
             }
+            Err(failure) => return Err(failure),
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Fails if the primary takes writes, as it may do again since it was asked. It is asked at
+/// once, in case that members hang for some seconds.
+pub(super) fn must_rest(
+    clusters: &Clusters,
+    is_asked: bool,
+) -> impl Future<Output = Result<(), Fatal>> {
+    let primary = clusters.primary.clone().filter(|_| is_asked);
+    let asking = tokio::spawn(async move { Survey::ask(primary.as_ref()).await });
+    async {
+        match asking.await {
+            Ok(survey) if !survey.takes_writes() => Ok(()),
+            Ok(_) => Err(Fatal::new(Exit::Failed, TAKES_WRITES)),
+            Err(error) => Err(Fatal::new(Exit::Failed, error)),
         }
     }
 }

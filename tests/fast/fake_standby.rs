@@ -255,7 +255,6 @@ impl State {
                     guard: Guard::WrittenAt(stored.modified),
                     checkpoint_key: chain.checkpoint_key.clone(),
                     checkpoint: link.checkpoint.clone(),
-                    replaces: None,
                     writes: link.writes.clone(),
                     links: Vec::new(),
                 })?,
@@ -292,8 +291,9 @@ impl State {
             value: Value::Given(transaction.checkpoint.clone()),
             lease: LeaseId(0),
         });
-        if let Some(replaced) = &transaction.replaces {
-            self.keys.remove(replaced);
+        if let Guard::SeparatePromotion(_) = transaction.guard {
+            let stream = reserved::stream_of(&transaction.checkpoint_key).unwrap_or_default();
+            self.keys.remove(&reserved::promotion_key(stream));
         }
         for write in &writes {
             match write {
@@ -330,10 +330,10 @@ impl State {
 
     /// What etcd refuses before it proposes a transaction.
     fn check(&self, transaction: &Transaction, writes: &[Write]) -> Result<(), Failure> {
-        let replaced = usize::from(transaction.replaces.is_some());
+        let replaced = usize::from(matches!(transaction.guard, Guard::SeparatePromotion(_)));
         let outermost = transaction.writes.len() + 1 + replaced;
         let compares = match transaction.guard {
-            Guard::WrittenAt(_) => 1,
+            Guard::WrittenAt(_) | Guard::SeparatePromotion(_) => 1,
             Guard::NoRecord => 2,
             Guard::NothingThere => 2 + self.scope.standby_ranges().len(),
         };
@@ -367,12 +367,13 @@ impl State {
 
     fn holds(&self, transaction: &Transaction) -> bool {
         let key = &transaction.checkpoint_key;
-        let checkpoint = self.keys.get(transaction.replaces.as_ref().unwrap_or(key));
+        let checkpoint = self.keys.get(key);
+        let stream = reserved::stream_of(key).unwrap_or_default();
+        let promotion = self.keys.get(&reserved::promotion_key(stream));
         match transaction.guard {
+            Guard::SeparatePromotion(at) => promotion.is_some_and(|kept| kept.modified == at),
             Guard::WrittenAt(revision) => checkpoint.is_some_and(|kept| kept.modified == revision),
             Guard::NothingThere | Guard::NoRecord => {
-                let stream = reserved::stream_of(key).unwrap_or_default();
-                let promotion = self.keys.get(&reserved::promotion_key(stream));
                 let may_have_keys = transaction.guard == Guard::NoRecord;
                 let is_empty = may_have_keys || self.foreign().next().is_none();
                 checkpoint.or(promotion).is_none() && is_empty

@@ -256,7 +256,7 @@ async fn a_crash_at_any_call_loses_and_doubles_nothing() {
                     }
                     ended @ (Ended::Crashed
                     | Ended::Failed(
-                        Error::Fenced { .. } | Error::Gone { .. } | Error::Emptied { .. },
+                        Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. },
                     )) => {
                         ends.push(ended);
                     }
@@ -287,9 +287,7 @@ async fn another_writer_at_any_call_fences_us() {
             assert!(
                 matches!(
                     ended,
-                    Ended::Failed(
-                        Error::Fenced { .. } | Error::Gone { .. } | Error::Emptied { .. }
-                    )
+                    Ended::Failed(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })
                 ),
                 "{run}: {ended:?}"
             );
@@ -403,7 +401,7 @@ async fn a_look_at_the_checkpoint_waits_for_an_answer_and_sees_another_writer() 
     assert!(
         matches!(
             fenced,
-            Err(Error::Fenced { .. } | Error::Gone { .. } | Error::Emptied { .. })
+            Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })
         ),
         "{fenced:?}"
     );
@@ -412,7 +410,7 @@ async fn a_look_at_the_checkpoint_waits_for_an_answer_and_sees_another_writer() 
     assert!(
         matches!(
             fenced,
-            Err(Error::Fenced { .. } | Error::Gone { .. } | Error::Emptied { .. })
+            Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })
         ),
         "{fenced:?}"
     );

@@ -158,7 +158,6 @@ pub(crate) fn transaction(
         guard,
         checkpoint_key: checkpoint_key(),
         checkpoint: checkpoint.into(),
-        replaces: None,
         writes,
     }
 }

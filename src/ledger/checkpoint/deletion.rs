@@ -3,7 +3,7 @@
 //! The keys are attached to a lease of the stream's own, and its end deletes all of them in one
 //! revision.
 
-use super::record::{Checkpoint, Error, Phase};
+use super::{Checkpoint, Error, Phase};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;

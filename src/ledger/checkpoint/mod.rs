@@ -1,5 +1,6 @@
 //! What the standby durably holds, and what the primary may be told of it.
 
+mod codec;
 mod deletion;
 mod holder;
 mod merged;
@@ -8,10 +9,11 @@ mod promotion;
 mod record;
 mod source;
 
+pub use codec::{Error, StreamRecord};
 pub use deletion::Deletion;
 pub use holder::Holder;
 pub use merged::Merged;
 pub use place::Place;
 pub use promotion::{Promotion, Step};
-pub use record::{Basis, Checkpoint, Error, Phase};
+pub use record::{Basis, Checkpoint, Phase};
 pub use source::Source;

@@ -1,6 +1,6 @@
 //! Where the primary's state at a checkpoint is kept. Pure.
 
-use super::record::Error;
+use super::Error;
 use crate::etcd::pb::checkpointpb;
 
 /// No generation and no journal has a number as high: a thousand a second take a million years.

@@ -1,26 +1,25 @@
-//! The record that takes the checkpoint's place once a standby was promoted. Pure.
+//! The last phase of a stream's record. Pure.
 //!
-//! No process that writes the stream gets past it: the checkpoint that its transactions compare is
-//! gone, and a first contact ends at this record.
+//! No process of the stream gets past it: its transactions compare a mod revision that has changed,
+//! and a first contact ends here.
 
 use prost::Message as _;
 
-use super::record::{Checkpoint, Error};
+use super::{Checkpoint, Error};
 use crate::etcd::pb::checkpointpb;
 
-const FORMAT: u32 = 1;
+const SEPARATE_FORMAT: u32 = 1;
 
 /// A promotion, and how far it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promotion {
-    /// As it was when the standby was fenced.
+    /// As it was when the standby was fenced, but for `writer` and `batch`.
     pub checkpoint: Checkpoint,
     /// When that was, in seconds since 1970.
     pub time: u64,
     pub step: Step,
-    /// Drawn at random by each process, and its count of records.
-    pub writer: u64,
-    pub batch: u64,
+    /// The standby's revision then, or an earlier one after the stream's last write.
+    pub fenced_at: i64,
     /// Our user since then; empty without auth.
     pub user: String,
     /// The revision to which the standby was raised, beyond all that clients can have seen; 0 if it
@@ -65,30 +64,22 @@ impl Promotion {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let step = STEPS.iter().find(|(_, step)| *step == self.step);
-        let record = checkpointpb::Promotion {
-            format: FORMAT,
-            checkpoint: self.checkpoint.encode().into(),
+        self.checkpoint.encode_with(Some(checkpointpb::Promotion {
             time: self.time,
             step: step.map_or(0, |(number, _)| *number),
-            writer: self.writer,
-            batch: self.batch,
+            fenced_at: self.fenced_at,
             user: self.user.clone(),
             raised_to: self.raised_to,
             strayed_keys: self.strayed_keys,
             rewritten_keys: self.rewritten_keys,
-            crc: 0,
-        };
-        let crc = crc32c::crc32c(&record.encode_to_vec());
-        checkpointpb::Promotion { crc, ..record }.encode_to_vec()
+            ..checkpointpb::Promotion::default()
+        }))
     }
 
-    /// Reads a stored record.
-    ///
-    /// # Errors
-    /// [`Error`] for anything that this version did not write.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    /// Reads the separate record that formats 4 and 5 had, which the standby `created` then.
+    pub fn decode_separate(bytes: &[u8], created: i64) -> Result<Self, Error> {
         let mut record = checkpointpb::Promotion::decode(bytes).map_err(|_| Error::Bytes)?;
-        if record.format != FORMAT {
+        if record.format != SEPARATE_FORMAT {
             let (format, version) = (record.format, String::new());
             return Err(Error::Format { format, version });
         }
@@ -98,13 +89,20 @@ impl Promotion {
         {
             return Err(Error::Bytes);
         }
+        record.fenced_at = created;
+        Self::of(Checkpoint::decode(&record.checkpoint)?, record)
+    }
+
+    pub(super) fn of(
+        checkpoint: Checkpoint,
+        record: checkpointpb::Promotion,
+    ) -> Result<Self, Error> {
         let step = STEPS.iter().find(|(number, _)| *number == record.step);
         Ok(Self {
-            checkpoint: Checkpoint::decode(&record.checkpoint)?,
+            checkpoint,
             time: record.time,
             step: step.ok_or(Error::Bytes)?.1,
-            writer: record.writer,
-            batch: record.batch,
+            fenced_at: record.fenced_at,
             user: record.user,
             raised_to: record.raised_to,
             strayed_keys: record.strayed_keys,
@@ -120,6 +118,7 @@ const CRC_BYTES: usize = 5;
 mod tests {
     use super::*;
     use crate::etcd::ids::ClusterId;
+    use crate::ledger::checkpoint::StreamRecord;
     use crate::pipeline::scope::Prefixes;
 
     #[test]
@@ -129,19 +128,22 @@ mod tests {
                 checkpoint: Checkpoint::beginning(ClusterId(7), [1; 32], Prefixes::default()),
                 time: 9,
                 step,
-                writer: 3,
-                batch: 4,
+                fenced_at: 9,
                 user: "promoted".to_owned(),
                 raised_to: 5,
                 strayed_keys: 6,
                 rewritten_keys: 7,
             };
             let whole = written.encode();
-            assert_eq!(Promotion::decode(&whole), Ok(written));
+            assert_eq!(Checkpoint::decode(&whole), Err(Error::Promoted));
+            assert_eq!(
+                StreamRecord::decode(&whole),
+                Ok(StreamRecord::Promoted(written))
+            );
             for bit in 0..whole.len() * 8 {
                 let mut changed = whole.clone();
                 changed[bit / 8] ^= 1 << (bit % 8);
-                assert!(Promotion::decode(&changed).is_err(), "bit {bit}");
+                assert!(StreamRecord::decode(&changed).is_err(), "bit {bit}");
             }
         }
     }

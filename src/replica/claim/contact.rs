@@ -1,10 +1,10 @@
 //! The first contact with a standby: who is it, what does it hold, may this stream write to it?
 
 use super::others;
-use super::refusal::{Claim, ContactError, decode, failed};
+use super::refusal::{Claim, ContactError, failed};
 use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Checkpoint, Promotion};
-use crate::pipeline::reserved;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::replica::read_record;
 use crate::replica::standby::{About, Guard, Standby};
 
 /// What was found.
@@ -37,16 +37,9 @@ pub async fn first_contact<S: Standby>(
     if cluster == claim.primary {
         return Err(ContactError::SameCluster(cluster));
     }
-    let key = reserved::checkpoint_key(claim.stream);
-    let stored = standby.read(&key).await.map_err(failed)?;
-    let (guard, checkpoint) = match &stored {
-        Some(stored) => {
-            let record = decode(claim.stream, &stored.value)?;
-            let guard = Guard::WrittenAt(stored.mod_revision);
-            (guard, Some(belongs(record, claim)?))
-        }
+    let (guard, checkpoint) = match unless_promoted(standby, claim.stream).await? {
+        Some((record, guard)) => (guard, Some(belongs(record, claim)?)),
         None => {
-            check_not_promoted(standby, claim.stream).await?;
             check_nothing_there(standby, cluster, claim).await?;
             (Guard::NothingThere, None)
         }
@@ -67,21 +60,26 @@ pub async fn first_contact<S: Standby>(
     })
 }
 
-/// Whether a stream without a checkpoint may begin.
-///
-/// # Errors
-/// [`ContactError`]; with [`ContactError::Promoted`] it has ended.
+/// Fails with [`ContactError::Promoted`] if the stream has ended.
 pub async fn check_not_promoted<S: Standby>(
     standby: &mut S,
     stream: &str,
 ) -> Result<(), ContactError> {
-    let key = reserved::promotion_key(stream);
-    let Some(stored) = standby.read(&key).await.map_err(failed)? else {
-        return Ok(());
+    unless_promoted(standby, stream).await.map(drop)
+}
+
+/// The checkpoint with its guard, if the stream has begun.
+pub(in crate::replica) async fn unless_promoted<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+) -> Result<Option<(Checkpoint, Guard)>, ContactError> {
+    let Some((record, guard)) = read_record(standby, stream).await.map_err(failed)? else {
+        return Ok(None);
     };
     let stream = stream.to_owned();
-    match Promotion::decode(&stored.value) {
-        Ok(promotion) => Err(ContactError::Promoted {
+    match record {
+        Ok(StreamRecord::Following(checkpoint)) => Ok(Some((checkpoint, guard))),
+        Ok(StreamRecord::Promoted(promotion)) => Err(ContactError::Promoted {
             cluster: standby.about().await.map_err(failed)?.cluster,
             stream,
             primary: promotion.checkpoint.primary,

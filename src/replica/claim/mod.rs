@@ -36,9 +36,10 @@ use crate::pipeline::resolve::Rules;
 pub use load::Wanted;
 pub(super) use load::ledger_of;
 
+pub(super) use contact::unless_promoted;
 pub use contact::{Contact, check_not_promoted, first_contact};
+pub(super) use refusal::failed;
 pub use refusal::{Claim, ContactError, if_unreadable};
-pub(super) use refusal::{decode, failed};
 
 /// What is said of endpoints that are wrong, whatever runs there.
 const EXPLAINED: [&str; 3] = ["cannot resolve", "looks like a peer port", " speaks "];

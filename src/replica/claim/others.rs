@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
-use super::refusal::{Claim, ContactError, decode, failed};
+use super::refusal::{Claim, ContactError, failed};
 use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::Standby;
@@ -55,7 +56,13 @@ pub(super) async fn sharing<S: Standby>(
 }
 
 fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Sharing>, ContactError> {
-    let record = decode(stream, record)?;
+    let record = StreamRecord::decode(record).map_err(|why| ContactError::Unreadable {
+        stream: stream.to_owned(),
+        why,
+    })?;
+    let StreamRecord::Following(record) = record else {
+        return Ok(None);
+    };
     let theirs = Scope::new(record.scope);
     let theirs = theirs.map_err(|why| ContactError::UnreadableScope {
         stream: stream.to_owned(),

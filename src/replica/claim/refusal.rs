@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::etcd::range::KeyRange;
 use crate::exit::Exit;
-use crate::ledger::checkpoint::{self, Checkpoint};
+use crate::ledger::checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::ShownKey;
 use crate::pipeline::scope::{self, Scope};
@@ -192,13 +192,6 @@ fn last_wrote(time: u64) -> String {
     time.map_or_else(String::new, |time| {
         let time = humantime::format_rfc3339_seconds(time);
         format!(" (it wrote last at {time})")
-    })
-}
-
-pub(in crate::replica) fn decode(stream: &str, value: &Bytes) -> Result<Checkpoint, ContactError> {
-    Checkpoint::decode(value).map_err(|why| ContactError::Unreadable {
-        stream: stream.to_owned(),
-        why,
     })
 }
 

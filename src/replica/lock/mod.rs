@@ -20,13 +20,12 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::claim::{ContactError, Patience, check_not_promoted, decode, failed};
+use super::claim::{ContactError, Patience, failed, unless_promoted};
 use super::commit::now;
 use super::standby::{Failure, Leases, Standby};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
-use crate::pipeline::reserved;
 use others::Others;
 use state::{Held, Line, Next};
 
@@ -237,14 +236,7 @@ async fn try_take<S: Standby + Leases>(
 ) -> Result<Result<Held, String>, ContactError> {
     let (stream, lease) = (&wanted.stream, lease_of(&wanted.stream));
     let is_free = !standby.is_granted(lease).await.map_err(failed)?;
-    let key = reserved::checkpoint_key(stream);
-    let checkpoint = match standby.read(&key).await.map_err(failed)? {
-        Some(stored) => Some(decode(stream, &stored.value)?),
-        None => {
-            check_not_promoted(standby, stream).await?;
-            None
-        }
-    };
+    let (checkpoint, _) = unless_promoted(standby, stream).await?.unzip();
     let next = line.next(is_free, checkpoint.as_ref());
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != wanted.replica) {

@@ -4,9 +4,9 @@
 //! Replica --fence--> Promoting: grant leases --> attach keys --> open
 //! ```
 //!
-//! The first transaction deletes the checkpoint and puts a record in its place: whatever another
-//! process of the stream still has under way compares a key that is gone. Every further step is
-//! noted in the record, so an interrupted promotion goes on where it was.
+//! The first transaction marks the checkpoint as promoted, which fails the guard of every write that
+//! another process still has under way. Every further step is noted there, so an interrupted
+//! promotion goes on where it was.
 
 mod leases;
 mod merged;
@@ -82,17 +82,15 @@ impl<S: Standby> Replica<S> {
             checkpoint: self.checkpoint,
             time: now(),
             step: Step::Fenced,
-            writer: fastrand::u64(1..),
-            batch: 0,
+            fenced_at: self.at + 1,
             user: String::new(),
             raised_to: 0,
             strayed_keys: 0,
             rewritten_keys: 0,
         };
         let stream = &self.options.stream;
-        let writer = self.writer.into_writer_of(reserved::promotion_key(stream));
         let mut promoting = Promoting {
-            writer: writer.replacing(reserved::checkpoint_key(stream)),
+            writer: self.writer,
             stream: stream.clone(),
             record,
             state: self.pipeline.into_state(),
@@ -115,23 +113,21 @@ impl<S: Standby> Promoting<S> {
     pub async fn resume(
         mut standby: S,
         stream: &str,
-        (record, revision): (Promotion, i64),
+        (mut record, guard): (Promotion, Guard),
     ) -> Result<Self, Fatal> {
         let scope = Scope::new(record.checkpoint.scope.clone())
             .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
         let txn_ops_max = standby.txn_ops_max().await?;
         let (held, wanted) = (&record.checkpoint, Wanted::Everything);
         let loaded = ledger_of(&mut standby, stream, held, wanted).await?;
-        let key = reserved::promotion_key(stream);
+        record.checkpoint.writer = fastrand::u64(1..);
+        let key = reserved::checkpoint_key(stream);
         let trouble = watch::Sender::default();
         let receiver = trouble.subscribe();
         let mut promoting = Self {
-            writer: Writer::new(standby, key, Guard::WrittenAt(revision), trouble),
+            writer: Writer::new(standby, key, guard, trouble),
             stream: stream.to_owned(),
-            record: Promotion {
-                writer: fastrand::u64(1..),
-                ..record
-            },
+            record,
             state: loaded.state,
             not_carried: loaded.ledger.not_carried().clone(),
             scope: Arc::new(scope),
@@ -177,7 +173,7 @@ impl<S: Standby> Promoting<S> {
     /// Writes the record, with other writes. Waits as long as waiting can help.
     async fn note(&mut self, step: Step, writes: Vec<Write>) -> Result<(), writer::Error> {
         self.record.step = step;
-        self.record.batch += 1;
+        self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "keys of leases".to_owned();
             return Err(writer::Error::Refused(Failure::TooManyOps(why)));
@@ -313,11 +309,7 @@ impl<S: Standby + Auth> Promoting<S> {
         }
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
-        let writer = self
-            .writer
-            .into_writer_of(reserved::checkpoint_key(&self.stream));
-        let mut writer = writer.replacing(reserved::promotion_key(&self.stream));
-        writer.write(Vec::new(), checkpoint.encode()).await?;
+        self.writer.write(Vec::new(), checkpoint.encode()).await?;
         Ok(checkpoint.phase != Phase::Streaming)
     }
 }

@@ -28,12 +28,10 @@ use crate::pipeline::plan::{Nested, Write};
 pub struct Transaction {
     /// What must hold.
     pub guard: Guard,
-    /// The key of the record, which the guard looks at: a checkpoint, or a promotion.
+    /// The key of the record, which the guard looks at.
     pub checkpoint_key: Bytes,
     /// The record's new value.
     pub checkpoint: Bytes,
-    /// Another key that the guard looks at instead, and that the transaction deletes.
-    pub replaces: Option<Bytes>,
     /// The writes, arranged for the standby's limit with one place left for the checkpoint.
     pub writes: Vec<Nested<Write>>,
     /// Transactions that follow it, each in a revision of its own. With them it is a chain: see
@@ -61,6 +59,8 @@ impl Transaction {
 pub enum Guard {
     /// The checkpoint was last written in this revision of the standby.
     WrittenAt(i64),
+    /// The same for the record of a promotion of format 4 or 5, which the transaction deletes.
+    SeparatePromotion(i64),
     /// There is no checkpoint, and no key in the stream's scope.
     NothingThere,
     /// There is neither a checkpoint nor a promotion; there may be any key.

@@ -62,8 +62,10 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
             }))]
         });
     let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
-    let replaced = transaction.replaces.iter().map(KeyRange::single);
-    success.extend(replaced.map(|range| operation(&Nested::Op(Write::Delete(range)))));
+    if let Guard::SeparatePromotion(_) = transaction.guard {
+        let separate = KeyRange::single(&promotion_key(key));
+        success.push(operation(&Nested::Op(Write::Delete(separate))));
+    }
     TxnRequest {
         compare: guard(transaction, scope),
         success,
@@ -88,14 +90,11 @@ pub(in crate::replica) fn link_bytes(link: &Link) -> usize {
 fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
     let key = &transaction.checkpoint_key;
     let absent = |key: &Bytes| equal(key, TargetUnion::Version(0));
-    let no_record = || {
-        let stream = reserved::stream_of(key).unwrap_or_default();
-        [key, &reserved::promotion_key(stream)].map(absent)
-    };
+    let no_record = || [key, &promotion_key(key)].map(absent);
     match transaction.guard {
-        Guard::WrittenAt(revision) => {
-            let key = transaction.replaces.as_ref().unwrap_or(key);
-            vec![equal(key, TargetUnion::ModRevision(revision))]
+        Guard::WrittenAt(at) => vec![equal(key, TargetUnion::ModRevision(at))],
+        Guard::SeparatePromotion(at) => {
+            vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
         }
         Guard::NoRecord => no_record().into(),
         Guard::NothingThere => {
@@ -107,6 +106,10 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
             no_record().into_iter().chain(empty).collect()
         }
     }
+}
+
+pub(in crate::replica) fn promotion_key(checkpoint: &Bytes) -> Bytes {
+    reserved::promotion_key(reserved::stream_of(checkpoint).unwrap_or_default())
 }
 
 fn equal(key: &Bytes, to: TargetUnion) -> Compare {

@@ -9,13 +9,12 @@ use super::options::Options;
 use super::surplus::Surplus;
 use crate::client::{Cluster, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
-use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal, with_causes};
-use crate::ledger::checkpoint::{Basis, Checkpoint, Phase, Promotion};
+use crate::ledger::checkpoint::{Basis, Checkpoint, Phase, Promotion, StreamRecord};
+use crate::pipeline::freeze;
 use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
-use crate::pipeline::{freeze, reserved};
-use crate::replica::standby::{Etcd, Standby as _};
+use crate::replica::standby::Etcd;
 use crate::replica::{Wanted, promoted_user, state_at};
 use crate::snapshot::{self, DbFile};
 use crate::switchover::steps::Steps;
@@ -199,11 +198,9 @@ impl Options {
             return Err(Fatal::new(Exit::Failed, message));
         }
         // They may have taken each other's place, in turns.
-        let key = KeyRange::single(&reserved::promotion_key(&self.stream));
-        let theirs = both.old_keys.read_revisions(&key, 1).await?;
-        let is_later =
-            |(_, [created, _]): &(Bytes, [Revision; 2])| *created > record.checkpoint.revision;
-        if theirs.first().is_some_and(is_later) || !both.new.frozen_by().await?.is_empty() {
+        let theirs = self.of(&self.standby).promotion(&mut both.old_keys).await?;
+        let is_later = theirs.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
+        if is_later || !both.new.frozen_by().await?.is_empty() {
             let what = format!("cluster {old} took the place of {new} later");
             return Err(failed(what));
         }
@@ -212,13 +209,10 @@ impl Options {
 
     /// The checkpoint of an old primary that was made a standby already.
     async fn begun(&self, both: &mut Both) -> Result<Option<Checkpoint>, Fatal> {
-        let key = reserved::checkpoint_key(&self.stream);
-        let stored = both.old_keys.read(&key);
-        let Some(stored) = stored.await? else {
+        let record = self.of(&self.standby).record(&mut both.old_keys).await?;
+        let Some((StreamRecord::Following(checkpoint), _)) = record else {
             return Ok(None);
         };
-        let unreadable = |error| Fatal::new(Exit::ForeignCheckpoint, error);
-        let checkpoint = Checkpoint::decode(&stored.value).map_err(unreadable)?;
         if checkpoint.primary != both.new_id {
             let (old, primary) = (both.old_id, checkpoint.primary);
             let message = format!("the old primary {old} is the standby of {primary} by now");

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::config::Client;
-use crate::switchover::promote::{self, Remains};
+use crate::switchover::{Clusters, Remains};
 
 /// The two clusters, as what they are from now on.
 #[derive(Clone, Debug)]
@@ -19,8 +19,8 @@ pub struct Options {
 
 impl Options {
     /// One of the two, as other verbs see a standby.
-    pub(super) fn of(&self, cluster: &Client) -> promote::Options {
-        promote::Options {
+    pub(super) fn of(&self, cluster: &Client) -> Clusters {
+        Clusters {
             standby: cluster.clone(),
             stream: self.stream.clone(),
             primary: None,

@@ -31,7 +31,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::KeyValue;
-use crate::replica::{Known, Wanted, known};
+use crate::replica::{Known, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
 
 /// What to compare.
@@ -328,7 +328,7 @@ fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {
         let message = "the standby has no such stream: name it with --stream";
         return Err(Fatal::new(Exit::CannotTell, message));
     };
-    Checkpoint::decode(&record).map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
+    following(&record, Exit::CannotTell)
 }
 
 fn check_whole(checkpoint: &Checkpoint) -> Result<(), Fatal> {

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
 use etcd_syncer::ledger::Sizes;
-use etcd_syncer::ledger::checkpoint::{Phase, Promotion, Step};
+use etcd_syncer::ledger::checkpoint::{Phase, Promotion, Step, StreamRecord};
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::standby::{Auth as _, Leases as _, Standby as _};
-use etcd_syncer::replica::{Promoting, Revisions, promoted_user};
+use etcd_syncer::replica::standby::{Auth as _, Leases as _};
+use etcd_syncer::replica::{Promoting, Revisions, promoted_user, read_record};
 use etcd_syncer::switchover::Advice;
 use etcd_syncer::switchover::opening::{Opened, Primary, open};
 use etcd_syncer::switchover::steps::Steps;
@@ -93,28 +93,32 @@ async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
         standby.log_in_as_user(&promoted_user(OURS));
     }
     let record = loop {
-        if let Ok(record) = standby.read(&reserved::promotion_key(STREAM)).await {
+        if let Ok(record) = read_record(&mut standby, STREAM).await {
             break record;
         }
     };
-    match record {
-        Some(stored) => {
-            let record = Promotion::decode(&stored.value).unwrap();
-            Promoting::resume(standby, STREAM, (record, stored.mod_revision)).await
-        }
+    let (record, guard) = record.unwrap();
+    match record.unwrap().promotion() {
+        Some(begun) => Promoting::resume(standby, STREAM, (begun, guard)).await,
         None => Ok(process::take_as_it_is(standby).await?.fence().await?),
     }
 }
 
+pub(super) fn begun(way: &Way) -> Option<Promotion> {
+    let state = way.keys.state();
+    assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
+    let record = &state.keys[&reserved::checkpoint_key(STREAM)].value;
+    StreamRecord::decode(record).unwrap().promotion()
+}
+
 /// Keys with their leases, ours aside, and whether the standby is open.
 fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, Step) {
+    let step = begun(way).unwrap().step;
     let state = way.keys.state();
     let ours = reserved::range();
-    let record = &state.keys[&reserved::promotion_key(STREAM)].value;
-    assert_eq!(state.keys.get(&reserved::checkpoint_key(STREAM)), None);
     let keys = state.keys.iter().filter(|(key, _)| !ours.contains(key));
     let keys = keys.map(|(key, kept)| (key.clone(), (kept.value.clone(), kept.lease)));
-    (keys.collect(), Promotion::decode(record).unwrap().step)
+    (keys.collect(), step)
 }
 
 /// Which calls there were.
@@ -198,8 +202,7 @@ async fn a_promotion_can_be_taken_back_until_clients_come() {
             () = dead.cancelled() => false,
         };
         let way = way.of_another();
-        let key = reserved::promotion_key(STREAM);
-        if !way.keys.state().keys.contains_key(&key) {
+        if begun(&way).is_none() {
             continue;
         }
         if is_done || end(&way).1 == Step::Open {
@@ -213,7 +216,6 @@ async fn a_promotion_can_be_taken_back_until_clients_come() {
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{call}");
         let state = way.keys.state();
         assert!(state.keys.values().all(|kept| kept.lease == LeaseId(0)));
-        assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
     }
 }
 

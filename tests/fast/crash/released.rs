@@ -9,7 +9,7 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::exit::Halt;
 use etcd_syncer::ledger::Sizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, Promotion, Step};
+use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, Step};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
@@ -243,12 +243,8 @@ async fn a_promotion_is_finished_from_every_step() {
         assert_eq!(standby.leases, opened.state().leases, "{phase}");
         let leases = ["a", "b", "c", "i"].map(|key| standby.keys[key.as_bytes()].lease.0);
         assert_eq!(leases, [2, 2, 1, 0], "{phase}");
-        let record = &standby.keys[&reserved::promotion_key(STREAM)].value;
-        assert_eq!(
-            Promotion::decode(record).unwrap().step,
-            Step::Open,
-            "{phase}"
-        );
+        drop(standby);
+        assert_eq!(promotion::begun(&way).unwrap().step, Step::Open, "{phase}");
     }
 }
 
@@ -278,9 +274,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         }
         for way in [&way, &Way::new(stored(EXACT, phase), Counted::Writes, [])] {
             promotion::promote_after(way, frozen).await.unwrap();
-            let standby = way.keys.state();
-            let record = &standby.keys[&reserved::promotion_key(STREAM)].value;
-            let record = Promotion::decode(record).unwrap();
+            let record = promotion::begun(way).unwrap();
             let merged = record.checkpoint.merged.unwrap();
             assert_eq!(
                 (merged.first.0, merged.last.0, record.rewritten_keys),

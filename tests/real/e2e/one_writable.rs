@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, LeaseGrantOptions};
-use etcd_syncer::ledger::checkpoint::Promotion;
+use etcd_syncer::ledger::checkpoint::StreamRecord;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::lock::thaw_of;
 
@@ -43,9 +43,15 @@ impl World {
     /// Whether clients can write to the primary, and may write to the standby.
     async fn takes_writes(&self) -> Result<[bool; 2]> {
         let mut standby = self.standby.client().await?;
-        let stored = standby.get(reserved::promotion_key(STREAM), None).await?;
-        let record = stored.kvs().first().map(|kv| Promotion::decode(kv.value()));
-        let is_open = record.transpose()?.is_some_and(|record| record.is_open());
+        let stored = standby.get(reserved::checkpoint_key(STREAM), None).await?;
+        let record = stored
+            .kvs()
+            .first()
+            .map(|kv| StreamRecord::decode(kv.value()));
+        let is_open = record
+            .transpose()?
+            .and_then(StreamRecord::promotion)
+            .is_some_and(|record| record.is_open());
         let written = self.primary.client().await?.put("late", "", None).await;
         Ok([written.is_ok(), is_open])
     }
@@ -137,9 +143,14 @@ async fn a_switch_waits_for_whoever_takes_it_back() -> Result<()> {
         eventually("the standby is fenced", SOON, async || {
             let fence = standby
                 .clone()
-                .get(reserved::promotion_key(STREAM), None)
+                .get(reserved::checkpoint_key(STREAM), None)
                 .await?;
-            ensure!(fence.count() == 1, "there is no record");
+            ensure!(
+                StreamRecord::decode(fence.kvs()[0].value())?
+                    .promotion()
+                    .is_some(),
+                "the stream goes on"
+            );
             Ok(())
         })
         .await?;

@@ -1,0 +1,258 @@
+//! The stored form of a stream's record, in this format and those of earlier releases. Pure.
+
+use prost::Message as _;
+
+use super::{Basis, Checkpoint, Deletion, Holder, Merged, Phase, Place, Promotion, Source};
+use crate::etcd::fingerprint::Fingerprint;
+use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use crate::etcd::pb::checkpointpb;
+use crate::etcd::version::Version;
+use crate::pipeline::Span;
+use crate::pipeline::scope::{Prefixes, Rewrite};
+
+/// The layout this version writes. It reads those of all releases before it, too.
+const FORMAT: u32 = 6;
+/// It does not say which revisions were merged.
+const FORMAT_WITHOUT_MERGED: u32 = 4;
+/// The keys of the standby have leases in it.
+const FORMAT_WITH_LEASES: u32 = 3;
+const STREAMING: u32 = 1;
+const INSTALLING_BY_LEDGER: u32 = 2;
+const INSTALLING_BY_CONTENT: u32 = 3;
+const INSTALLING_BY_REVISIONS: u32 = 4;
+
+/// Why a record cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("the checkpoint does not decode; it was damaged or written by something else")]
+    Bytes,
+    #[error(
+        "the checkpoint has format {format}, written by etcd-syncer {}, and this is {}, which reads \
+         formats {FORMAT_WITH_LEASES} to {FORMAT}",
+        if version.is_empty() { "of an unknown version" } else { version },
+        env!("CARGO_PKG_VERSION")
+    )]
+    Format { format: u32, version: String },
+    #[error("the checkpoint is in phase {0}, which this version does not know")]
+    Phase(u32),
+    #[error("the checkpoint holds fields that this version does not know")]
+    Unknown,
+    #[error("the standby was promoted, and this stream has ended")]
+    Promoted,
+}
+
+/// The one record of a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StreamRecord {
+    Following(Checkpoint),
+    Promoted(Promotion),
+}
+
+impl StreamRecord {
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        let mut record = checkpointpb::Checkpoint::decode(bytes).map_err(|_| Error::Bytes)?;
+        let format = record.format;
+        if !(FORMAT_WITH_LEASES..=FORMAT).contains(&format) {
+            let version = record.version;
+            return Err(Error::Format { format, version });
+        }
+        if record.encoded_len() != bytes.len() {
+            return Err(Error::Unknown);
+        }
+        let crc = std::mem::take(&mut record.crc);
+        if checksum(&record) != crc {
+            return Err(Error::Bytes);
+        }
+        let promotion = record.promotion.take();
+        let checkpoint = Checkpoint::of(record)?;
+        match promotion {
+            None => Ok(Self::Following(checkpoint)),
+            Some(promotion) => Promotion::of(checkpoint, promotion).map(Self::Promoted),
+        }
+    }
+
+    #[must_use]
+    pub fn promotion(self) -> Option<Promotion> {
+        match self {
+            Self::Following(_) => None,
+            Self::Promoted(promotion) => Some(promotion),
+        }
+    }
+}
+
+impl Checkpoint {
+    /// The record as it is stored.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.encode_with(None)
+    }
+
+    pub(super) fn encode_with(&self, promotion: Option<checkpointpb::Promotion>) -> Vec<u8> {
+        let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect();
+        let target = match self.phase {
+            Phase::Streaming => (RaftIndex(0), Term(0)),
+            Phase::Installing { index, term, .. } => (index, term),
+        };
+        let record = checkpointpb::Checkpoint {
+            format: FORMAT,
+            promotion,
+            source: self.source.encode(),
+            primary_cluster_id: self.primary.0,
+            member_id: self.member.0,
+            index: self.index.0,
+            term: self.term.0,
+            members: Some(checkpointpb::Members {
+                voters: ids(&self.voters),
+                learners: ids(&self.learners),
+            }),
+            revision: self.revision.0,
+            compact_revision: self.compact_revision.0,
+            phase: match self.phase {
+                Phase::Streaming => STREAMING,
+                Phase::Installing { basis, .. } => match basis {
+                    Basis::Ledger => INSTALLING_BY_LEDGER,
+                    Basis::Content => INSTALLING_BY_CONTENT,
+                    Basis::Revisions => INSTALLING_BY_REVISIONS,
+                },
+            },
+            writer: self.writer,
+            batch: self.batch,
+            ledger: Some(self.ledger.encode()),
+            target_index: target.0.0,
+            target_term: target.1.0,
+            ending_lease: self.detaching.unwrap_or_default().0,
+            scope: encode_scope(&self.scope),
+            crc: 0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            detaching: u32::from(self.detaching.is_some()),
+            time: self.time,
+            releases: self
+                .releases
+                .map_or_else(Vec::new, |Span { lowest, highest }| {
+                    vec![lowest.to_string(), highest.to_string()]
+                }),
+            frozen_by: self.frozen.unwrap_or_default().0,
+            holder: self.holder.as_ref().map(Holder::encode),
+            aligned: u32::from(self.aligned),
+            fingerprint: self.fingerprint.map(|Fingerprint(number)| number),
+            held_before: self.held_before.0,
+            deletion: self.deletion.as_ref().map(Deletion::encode),
+            resync: u32::from(self.resync),
+            merged: self.merged.map(Merged::encode),
+            meant_for: self.meant_for.unwrap_or_default(),
+        };
+        let crc = checksum(&record);
+        checkpointpb::Checkpoint { crc, ..record }.encode_to_vec()
+    }
+
+    /// Reads the record of a stream that goes on. A promotion is an error, so that no writer can
+    /// overlook one.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        match StreamRecord::decode(bytes)? {
+            StreamRecord::Following(checkpoint) => Ok(checkpoint),
+            StreamRecord::Promoted(_) => Err(Error::Promoted),
+        }
+    }
+
+    fn of(record: checkpointpb::Checkpoint) -> Result<Self, Error> {
+        let installing = |basis| Phase::Installing {
+            index: RaftIndex(record.target_index),
+            term: Term(record.target_term),
+            basis,
+        };
+        let phase = match record.phase {
+            STREAMING => Phase::Streaming,
+            INSTALLING_BY_LEDGER => installing(Basis::Ledger),
+            INSTALLING_BY_CONTENT => installing(Basis::Content),
+            INSTALLING_BY_REVISIONS => installing(Basis::Revisions),
+            other => return Err(Error::Phase(other)),
+        };
+        let merged = decode_merged(&record);
+        let ledger = Place::decode(&record.ledger.ok_or(Error::Bytes)?)?;
+        let members = record.members.ok_or(Error::Bytes)?;
+        let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
+        Ok(Self {
+            source: Source::decode(record.source),
+            primary: ClusterId(record.primary_cluster_id),
+            member: MemberId(record.member_id),
+            index: RaftIndex(record.index),
+            term: Term(record.term),
+            voters: ids(members.voters),
+            learners: ids(members.learners),
+            revision: Revision(record.revision),
+            compact_revision: Revision(record.compact_revision),
+            phase,
+            writer: record.writer,
+            batch: record.batch,
+            ledger,
+            detaching: (record.detaching != 0 || record.format == FORMAT_WITH_LEASES)
+                .then_some(LeaseId(record.ending_lease)),
+            scope: record.scope.map(decode_scope).unwrap_or_default(),
+            time: record.time,
+            releases: decode_releases(&record.releases)?,
+            frozen: Some(MemberId(record.frozen_by)).filter(|member| member.0 != 0),
+            holder: record.holder.map(Holder::decode),
+            aligned: record.aligned != 0,
+            fingerprint: record.fingerprint.map(Fingerprint),
+            held_before: RaftIndex(record.held_before),
+            deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
+            resync: record.resync != 0,
+            merged,
+            meant_for: Some(record.meant_for).filter(|revision| *revision != 0),
+        })
+    }
+}
+
+fn decode_merged(record: &checkpointpb::Checkpoint) -> Option<Merged> {
+    if record.format <= FORMAT_WITHOUT_MERGED && record.aligned != 0 {
+        let (first, last) = (Revision(1), Revision(record.revision));
+        return Some(Merged { first, last });
+    }
+    record.merged.map(Merged::decode)
+}
+
+fn decode_releases(releases: &[String]) -> Result<Option<Span>, Error> {
+    let [lowest, highest] = releases else {
+        return releases.is_empty().then_some(None).ok_or(Error::Unknown);
+    };
+    let release = |text: &str| Version::parse(text).ok_or(Error::Unknown);
+    let (lowest, highest) = (release(lowest)?, release(highest)?);
+    Ok(Some(Span { lowest, highest }))
+}
+
+/// Of a record without one.
+fn checksum(record: &checkpointpb::Checkpoint) -> u32 {
+    crc32c::crc32c(&record.encode_to_vec())
+}
+
+fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
+    let Prefixes {
+        include,
+        exclude,
+        rewrite,
+    } = scope;
+    let rewrite = rewrite.iter().map(|Rewrite { from, to }| {
+        let (from, to) = (from.clone(), to.clone());
+        checkpointpb::Rewrite { from, to }
+    });
+    (*scope != Prefixes::default()).then(|| checkpointpb::Scope {
+        include: include.clone(),
+        exclude: exclude.clone(),
+        rewrite: rewrite.collect(),
+    })
+}
+
+fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
+    let rewrite = scope.rewrite.into_iter();
+    Prefixes {
+        include: scope.include,
+        exclude: scope.exclude,
+        rewrite: rewrite
+            .map(|checkpointpb::Rewrite { from, to }| Rewrite { from, to })
+            .collect(),
+    }
+}
+
+#[cfg(test)]
+#[path = "codec_tests.rs"]
+mod tests;

@@ -1,0 +1,36 @@
+//! Reads the record of a stream. IO.
+
+use super::standby::{Failure, Guard, Standby};
+use crate::etcd::range::KeyRange;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
+use crate::pipeline::reserved;
+
+/// The record or why it is unreadable, and the guard of a transaction that replaces it. None if the
+/// standby has no such stream.
+pub async fn read_record(
+    standby: &mut impl Standby,
+    stream: &str,
+) -> Result<Option<(Result<StreamRecord, checkpoint::Error>, Guard)>, Failure> {
+    if let Some(stored) = standby.read(&reserved::checkpoint_key(stream)).await? {
+        let guard = Guard::WrittenAt(stored.mod_revision);
+        return Ok(Some((StreamRecord::decode(&stored.value), guard)));
+    }
+    let key = reserved::promotion_key(stream);
+    let Some(stored) = standby.read(&key).await? else {
+        return Ok(None);
+    };
+    let found = standby.read_revisions(&KeyRange::single(&key), 1).await?;
+    let created = found.first().map_or(0, |(_, [created, _])| created.0);
+    let promotion = Promotion::decode_separate(&stored.value, created);
+    let guard = Guard::SeparatePromotion(stored.mod_revision);
+    Ok(Some((promotion.map(StreamRecord::Promoted), guard)))
+}
+
+/// The checkpoint of a stream that goes on. A command that finds a promotion ends with `promoted`.
+pub fn following(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
+    Checkpoint::decode(record).map_err(|why| match why == checkpoint::Error::Promoted {
+        true => Fatal::new(promoted, why),
+        false => Fatal::new(Exit::ForeignCheckpoint, why),
+    })
+}

@@ -1,0 +1,189 @@
+//! The two clusters of a stream, and how a verb reaches them. IO.
+
+use super::stream;
+use super::survey::sort_endpoints;
+use crate::client::{Cluster, Role};
+use crate::config::Client;
+use crate::etcd::ids::{ClusterId, MemberId};
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
+use crate::pipeline::freeze;
+use crate::pipeline::resolve::Rules;
+use crate::replica::standby::{Etcd, Failure, Guard};
+use crate::replica::{self, Found, Shown, if_unreadable, promoted_user};
+use futures_util::future;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+#[derive(Clone, Debug)]
+pub struct Clusters {
+    pub standby: Client,
+    pub stream: String,
+    /// The primary, as far as it may still answer.
+    pub primary: Option<Client>,
+    /// What else is left of it.
+    pub remains: Remains,
+    /// Go on though the primary takes writes.
+    pub force: bool,
+}
+
+/// What is left of a primary, beside members that answer.
+#[derive(Clone, Debug, Default)]
+pub struct Remains {
+    /// Data directories of stopped members.
+    pub data_dirs: Vec<PathBuf>,
+    /// Do without entries that only members have that answer.
+    pub accepts_loss: bool,
+}
+
+/// How long the standby may take for the first writes.
+const TAKEN_WITHIN: Duration = Duration::from_secs(120);
+
+impl Clusters {
+    /// Finds out which members answer: one that hangs would cost its patience at each step, also
+    /// while the primary is frozen.
+    pub async fn find_members(&mut self) {
+        let standby = sort_endpoints(&mut self.standby);
+        match &mut self.primary {
+            Some(primary) => drop(future::join(standby, sort_endpoints(primary)).await),
+            None => standby.await,
+        }
+    }
+
+    /// A way to the standby.
+    pub(super) async fn standby(&self) -> Result<(Etcd, ClusterId), Failure> {
+        let (_, standby, cluster) = self.let_in().await?;
+        Ok((standby, cluster))
+    }
+
+    /// The same, as whichever user it lets in: a promotion that was begun may have removed the
+    /// stream's.
+    pub(super) async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
+        let user = &self.standby.user;
+        let mut first = None;
+        for name in [user.clone(), promoted_user(user)] {
+            let client = Client {
+                session: self.standby.session.as_user(&name),
+                ..self.standby.clone()
+            };
+            let standby = client.open();
+            match standby.cluster().reach().await {
+                Ok(about) => return Ok((client, standby, about.cluster)),
+                Err(failure) => first = first.or(Some(failure)),
+            }
+        }
+        Err(first.unwrap_or(Failure::Unknown("no user".to_owned())))
+    }
+
+    /// The stream's user, if it has a password that another one can have, too. The name of one that
+    /// logs in by certificate is not ours to choose.
+    pub(super) fn user(&self) -> Option<&str> {
+        let has_password = self.standby.session.credentials().is_some();
+        has_password.then_some(self.standby.user.as_str())
+    }
+
+    pub(super) fn nothing(&self, cluster: ClusterId) -> Fatal {
+        let message = format!(
+            "cluster {cluster} has no stream {:?}: name the stream with --stream, and the standby's \
+             client URLs with --standby-endpoints",
+            self.stream
+        );
+        Fatal::new(Exit::Failed, message)
+    }
+
+    /// The checkpoint, and its revision.
+    pub(super) async fn checkpoint(&self, standby: &mut Etcd) -> Result<(Checkpoint, i64), Fatal> {
+        stream::checkpoint(standby, &self.stream).await
+    }
+
+    /// Takes the stream from whoever writes it.
+    pub(super) async fn replica(
+        &self,
+        mut standby: Etcd,
+        shown: Shown,
+    ) -> Result<replica::Replica<Etcd>, Fatal> {
+        let (checkpoint, _) = self.checkpoint(&mut standby).await?;
+        let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let scope = Arc::clone(&options.scope);
+        let stop = CancellationToken::new();
+        let primary = (checkpoint.primary, Rules::newest());
+        let searching = Found::search(standby.for_scope(scope), options, primary, &stop, |_| {});
+        let stopped = || Fatal::new(Exit::Failed, "stopped");
+        let found = Box::pin(searching).await?.ok_or_else(stopped)?;
+        let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));
+        let why = || shown.trouble.borrow().clone().unwrap_or_default();
+        let replica = taking.await.map_err(|_| {
+            let message = format!("nothing was written within {TAKEN_WITHIN:?}: {}", why());
+            Fatal::new(Exit::StandbyRefuses, message)
+        })?;
+        replica?.ok_or_else(stopped)
+    }
+
+    pub(super) async fn connect(&self) -> Result<Cluster, Fatal> {
+        let Some(primary) = &self.primary else {
+            let message = "--primary-endpoints is missing: the primary is frozen through them";
+            return Err(Fatal::new(Exit::Usage, message));
+        };
+        primary.connect(Role::PRIMARY).await
+    }
+
+    /// The members by which the primary is frozen for this standby.
+    ///
+    /// # Errors
+    /// If it is frozen for another one, too.
+    pub(super) async fn frozen_for(
+        &self,
+        primary: &Cluster,
+        standby: ClusterId,
+    ) -> Result<Vec<MemberId>, Fatal> {
+        let members = primary.frozen_by().await?;
+        let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &self.stream);
+        match members.iter().all(is_ours) {
+            true => Ok(members),
+            false => Err(self.frozen_for_another()),
+        }
+    }
+
+    /// Its clients must not write to two clusters.
+    pub(super) fn frozen_for_another(&self) -> Fatal {
+        let message = format!(
+            "the primary is frozen for another standby, which clients may use by now: go on with that \
+             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, {}",
+            self.disarm()
+        );
+        Fatal::new(Exit::Failed, message)
+    }
+
+    /// What lets the primary take writes again without asking any standby.
+    pub(super) fn disarm(&self) -> String {
+        let primary = self.primary.as_ref();
+        let etcdctl = primary.map_or("etcdctl".to_owned(), |primary| primary.reached.etcdctl());
+        format!("`{etcdctl} alarm disarm` lets the primary take writes again")
+    }
+
+    pub(super) async fn record(
+        &self,
+        standby: &mut Etcd,
+    ) -> Result<Option<(StreamRecord, Guard)>, Fatal> {
+        match replica::read_record(standby, &self.stream).await? {
+            None => Ok(None),
+            Some((Ok(record), guard)) => Ok(Some((record, guard))),
+            Some((Err(why), _)) => {
+                let message = format!("{why}; {}", if_unreadable(&self.stream));
+                Err(Fatal::new(Exit::ForeignCheckpoint, message))
+            }
+        }
+    }
+
+    /// A promotion that was begun.
+    pub(super) async fn promotion(
+        &self,
+        standby: &mut Etcd,
+    ) -> Result<Option<(Promotion, Guard)>, Fatal> {
+        let record = self.record(standby).await?;
+        Ok(record.and_then(|(record, guard)| Some((record.promotion()?, guard))))
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds out whether a standby may be promoted as it is. Changes nothing. IO.
+
+use super::clusters::Clusters;
+use super::drain::{can_complete, check_survivor};
+use super::known::{Known, check_room, half_installed};
+use super::still;
+use super::survey::Survey;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::StreamRecord;
+
+/// Finds out what there is to promote. Changes nothing.
+///
+/// # Errors
+/// If there is nothing, or it must not be promoted as it is.
+pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
+    let (mut standby, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut standby).await?;
+    let (mut checkpoint, promotion) = match record.ok_or_else(|| clusters.nothing(cluster))? {
+        (StreamRecord::Following(checkpoint), _) => (checkpoint, None),
+        (StreamRecord::Promoted(begun), guard) => (begun.checkpoint.clone(), Some((begun, guard))),
+    };
+    let primary = Survey::ask(clusters.primary.as_ref()).await;
+    let is_open = promotion
+        .as_ref()
+        .is_some_and(|(record, _)| record.is_open());
+    // It may take writes again since, and nobody told the standby.
+    let frozen = checkpoint.frozen;
+    checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
+    let known = Known {
+        cluster,
+        checkpoint,
+        promotion,
+        primary,
+    };
+    let will_be_whole = known.promotion.is_some()
+        || known.checkpoint.is_whole()
+        || can_complete(clusters, &known)
+        || still::is_being_completed(&mut standby, &clusters.stream).await?;
+    check(clusters, &known, will_be_whole)?;
+    if known.promotion.is_none() {
+        check_room(&mut standby).await?;
+    }
+    Ok(known)
+}
+
+/// Fails if the standby was emptied, held more before, and nothing is there that completes it.
+fn check_emptied(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
+    let (index, before) = (known.checkpoint.index, known.checkpoint.held_before);
+    let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
+    if is_missing && clusters.remains.data_dirs.is_empty() && !clusters.remains.accepts_loss {
+        let message = format!(
+            "the standby was emptied and is filled anew from the primary's first entry: it holds \
+             entries up to {index}, and before that up to {before}. Name members of the primary that \
+             answer with --primary-endpoints, or disks of members that do not with --data-dir; or \
+             use --accept-loss, and the rest is lost"
+        );
+        return Err(Fatal::new(Exit::CannotResume, message));
+    }
+    Ok(())
+}
+
+/// Fails if the standby must not be promoted as it is.
+fn check(clusters: &Clusters, known: &Known, will_be_whole: bool) -> Result<(), Fatal> {
+    let ours = known.checkpoint.primary;
+    if let Some(other) = known
+        .primary
+        .statuses()
+        .find(|status| status.cluster != ours)
+    {
+        let message = format!(
+            "--primary-endpoints belong to cluster {}, but the stream's primary is {ours}",
+            other.cluster
+        );
+        return Err(Fatal::new(Exit::ClusterMismatch, message));
+    }
+    let promotion = known.promotion.as_ref();
+    if promotion.is_some_and(|(record, _)| record.is_open()) {
+        return Ok(());
+    }
+    if !will_be_whole && !clusters.remains.accepts_loss {
+        return Err(half_installed(&known.checkpoint, &clusters.stream));
+    }
+    if known.primary.takes_writes() && !clusters.force {
+        let message = "the primary takes writes: clients would write to both clusters. Stop its \
+                       members, or use --force, and what is written there from now on is lost";
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    let is_for_another = known
+        .primary
+        .is_frozen_for_another(known.cluster, &clusters.stream);
+    if is_for_another && !clusters.force {
+        let error = clusters.frozen_for_another();
+        let message = format!("{error}. If that standby is lost, too, use --force");
+        return Err(Fatal::new(error.exit, message));
+    }
+    if promotion.is_none() {
+        check_emptied(clusters, known)?;
+        check_survivor(clusters, known)?;
+    }
+    Ok(())
+}
