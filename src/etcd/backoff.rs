@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-/// Yields how long to wait before each further attempt.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -11,7 +10,6 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits about `first` at the beginning, never longer than `longest`.
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self {

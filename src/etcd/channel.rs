@@ -16,12 +16,11 @@ use tower::service_fn;
 
 use crate::tls::{Error, Refusal, Stream, Target, Tls};
 
-/// How long a server may take.
+/// Timeouts of a channel.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// Until there is a connection.
     pub connect: Duration,
-    /// Until it answers a ping, which comes as often; none are sent without.
+    /// Both the interval and the timeout of keep-alive pings; None disables them.
     pub ping: Option<Duration>,
 }
 
@@ -32,8 +31,7 @@ pub(super) struct ToEndpoint {
     latest: Latest,
 }
 
-/// Why the server did not take the latest connection, if so. The library tells only that it is
-/// gone.
+/// Why the server refused the latest connection. tonic reports only that it is closed.
 #[derive(Clone, Default)]
 struct Latest(Arc<Mutex<Refusal>>);
 

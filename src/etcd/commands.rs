@@ -1,5 +1,4 @@
-//! The commands that messages name, with what they need here: a message says `etcdctl alarm
-//! disarm`, and what is shown can be pasted. Pure.
+//! Adds this deployment's options to the commands in messages, so that they can be pasted. Pure.
 
 use std::path::PathBuf;
 
@@ -7,7 +6,7 @@ use super::ids::MemberId;
 use super::member::Member;
 use super::version::Version;
 
-/// How a cluster is reached, as this process was told.
+/// The configured way to reach a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
     /// Client URLs.
@@ -15,12 +14,11 @@ pub struct Reached {
     /// Options and their values, as etcdctl names them.
     pub files: Vec<(&'static str, PathBuf)>,
     pub skips_verify: bool,
-    /// Who logs in with a password.
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
 }
 
-/// What is put in the place of a command; by default nothing.
+/// The full form of each command. The default leaves commands unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Commands {
     standby: String,
@@ -30,15 +28,15 @@ pub struct Commands {
 }
 
 impl Reached {
-    /// `etcdctl`, and what it needs. It logs in as root: our own user may lack the role for
-    /// members, users and, from etcd 3.7 on, alarms.
+    /// `etcdctl` with its connection options. It logs in as root: our own user may lack the role
+    /// for members, users and, from etcd 3.7 on, alarms.
     #[must_use]
     pub fn etcdctl(&self) -> String {
         let user = self.user.as_ref().map_or("", |_| " --user=root");
         format!("etcdctl {}{user}", self.options(""))
     }
 
-    /// What a subcommand of this program needs to reach it as the primary.
+    /// The `--primary-*` options for this cluster.
     #[must_use]
     pub fn as_primary(&self) -> String {
         self.options("primary-") + &self.login("primary-")
@@ -115,7 +113,7 @@ impl Reached {
 }
 
 impl Commands {
-    /// Those of a stream whose learner has this URL.
+    /// `url` is the learner's peer URL.
     #[must_use]
     pub fn new(standby: &Reached, primary: &Reached, stream: &str, url: &str) -> Self {
         let resync = format!(
@@ -136,7 +134,7 @@ impl Commands {
         }
     }
 
-    /// The text with its commands, which stand between backticks, as they are to be typed.
+    /// Expands every command between backticks.
     #[must_use]
     pub fn complete(&self, text: &str) -> String {
         if *self == Self::default() {

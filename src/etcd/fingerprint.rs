@@ -1,4 +1,4 @@
-//! What an entry of the raft log is known by.
+//! Identifies a raft entry by its content.
 
 /// The length and the checksum of an entry's data. etcd numbers its requests, so no two entries are
 /// alike but those without data.

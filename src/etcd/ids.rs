@@ -1,4 +1,4 @@
-//! The numbers that name things, each with its own type, so that one is never taken for another.
+//! Newtypes for ids and positions, so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -53,7 +53,6 @@ number!(
 );
 
 impl RaftIndex {
-    /// The index after this one.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -67,10 +66,7 @@ impl RaftIndex {
 }
 
 impl MemberId {
-    /// Reads the hexadecimal form that stands in URLs and headers.
-    ///
-    /// # Errors
-    /// None for anything that is not 1 to 16 hexadecimal digits.
+    /// Parses 1 to 16 hexadecimal digits, as in URLs and headers.
     #[must_use]
     pub fn parse_hex(text: &str) -> Option<Self> {
         parse_hex(text).map(Self)
@@ -78,17 +74,13 @@ impl MemberId {
 }
 
 impl ClusterId {
-    /// Reads the hexadecimal form that stands in headers.
     #[must_use]
     pub fn parse_hex(text: &str) -> Option<Self> {
         parse_hex(text).map(Self)
     }
 }
 
-/// Writes an identity to JSON as etcdctl shows it: a number may lose its last digits there.
-///
-/// # Errors
-/// Those of the serializer.
+/// Serialises an id as etcdctl prints it: a JSON number may lose its last digits.
 pub fn as_text<S: serde::Serializer>(
     id: &impl fmt::Display,
     serializer: S,

@@ -1,5 +1,4 @@
-//! What any program that talks to etcd needs: ids, releases, key ranges, messages, log files and a
-//! connection.
+//! The basics of talking to etcd: ids, releases, key ranges, messages, WAL files and connections.
 
 pub mod backoff;
 pub mod base64;

@@ -35,7 +35,6 @@ impl KeyRange {
         Self::between(key.clone(), range_end.clone())
     }
 
-    /// The range that holds exactly `key`.
     #[must_use]
     pub fn single(key: &Bytes) -> Self {
         Self {
@@ -78,7 +77,6 @@ impl KeyRange {
         }
     }
 
-    /// The first key that can be in the range.
     #[must_use]
     pub fn start(&self) -> &Bytes {
         &self.start
@@ -106,13 +104,11 @@ impl KeyRange {
         self.intersection(&Self::from(successor(key)))
     }
 
-    /// True if `key` is in the range.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_ref() <= key && self.end.as_ref().is_none_or(|end| key < end.as_ref())
     }
 
-    /// True if some key is in both.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let starts_before_end =
@@ -120,7 +116,6 @@ impl KeyRange {
         starts_before_end(self, other) && starts_before_end(other, self)
     }
 
-    /// The keys that are in both; None if there is none.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         if !self.overlaps(other) {
@@ -194,7 +189,7 @@ impl KeyRange {
     }
 }
 
-/// For people: in quotes, bytes that are no text escaped.
+/// Quoted, with non-ASCII bytes escaped.
 impl std::fmt::Display for KeyRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let start = self.start.escape_ascii();

@@ -23,7 +23,6 @@ impl FromIterator<KeyRange> for RangeSet {
 }
 
 impl RangeSet {
-    /// Adds every key of `range`.
     pub fn insert(&mut self, range: KeyRange) {
         let mut union = range;
         for old in self.overlapping(&union) {
@@ -33,7 +32,6 @@ impl RangeSet {
         self.ranges.insert(union.start().clone(), union);
     }
 
-    /// Takes every key of `hole` out.
     pub fn remove(&mut self, hole: &KeyRange) {
         for old in self.overlapping(hole) {
             self.ranges.remove(old.start());
@@ -43,7 +41,6 @@ impl RangeSet {
         }
     }
 
-    /// True if `key` is in the set.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.ranges
@@ -52,19 +49,17 @@ impl RangeSet {
             .is_some_and(|(_, range)| range.contains(key))
     }
 
-    /// How many ranges it takes.
+    /// The number of ranges, not of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    /// True if no key is in the set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// True if some key is in the set and in `range`.
     #[must_use]
     pub fn overlaps(&self, range: &KeyRange) -> bool {
         !self.overlapping(range).is_empty()

@@ -1,8 +1,8 @@
-//! Which fields etcd's messages have, and the search for those that are not known. Pure.
+//! Finds unknown fields in etcd's messages. Pure.
 //!
-//! Generated message types drop an unknown field without a word, and a field of a newer etcd may
-//! change what a message does. So messages are looked through here before they are decoded. The
-//! tables are generated from `proto/`.
+//! Generated types silently drop an unknown field, and a field of a newer etcd may change a
+//! message's effect. So messages are checked here before decoding, against tables generated from
+//! `proto/`.
 
 use super::wire::{Fields, Flaw, Wire};
 
@@ -16,18 +16,17 @@ type Field = (u64, &'static str, Form);
 #[derive(Clone, Copy, Debug)]
 enum Form {
     Number,
-    /// The decoder would cut off what does not fit into 32 bits.
+    /// The decoder would truncate a larger value.
     Uint32,
     /// Packed, or one by one.
     Numbers,
     Bytes,
-    /// To be UTF-8, which etcd looks at only since 3.7.
+    /// Must be UTF-8, which etcd checks only since 3.7.
     Text,
     Message(&'static Schema),
 }
 
-/// What is in a request and not in what it is decoded to. Anybody can send it, and members write it
-/// into their log.
+/// Parts of a request that decoding drops. Any client can send them, and members log them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeftOut {
     /// Fields that no known release has, and which mean nothing there.
@@ -36,7 +35,7 @@ pub struct LeftOut {
     pub text: bool,
 }
 
-/// Why a message cannot be decoded without loss. No text holds any content.
+/// Why a message cannot be decoded without loss. Never quotes its content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Finding {
     /// `path` names the fields that lead there.
@@ -50,30 +49,23 @@ pub enum Finding {
     TooDeep,
 }
 
-/// Messages inside each other; two for each level of a nested Txn. etcd takes 129 levels, and more
-/// only if `--max-txn-ops` is raised. Whoever goes through them must get by with a thread's stack.
+/// Maximum nesting; each level of a Txn counts twice. etcd accepts 129 levels unless
+/// `--max-txn-ops` is raised. Recursing this deep must fit a thread's stack.
 pub(crate) const DEPTH_MAX: usize = 300;
 
 include!(concat!(env!("OUT_DIR"), "/schema.rs"));
 
 impl Schema {
-    /// Checks every field of the message in `bytes`, which findings call `name`. For messages that
-    /// do not go deep.
-    ///
-    /// # Errors
-    /// Anything malformed, wherever it is: that is damage, and no sign of a newer release. Else the
-    /// first unknown field.
+    /// Checks every field of a shallow message, called `name` in findings. Damage anywhere takes
+    /// precedence over an unknown field, since it is no sign of a newer release.
     pub(crate) fn check(&self, name: &str, bytes: &[u8]) -> Result<(), Finding> {
         let mut walk = Walk::of(name);
         walk.check(self, bytes)?;
         walk.unknown.map_or(Ok(()), Err)
     }
 
-    /// Looks for what a client put into the request in `bytes` and members passed over. Returns the
-    /// request without it, or none if there is no such thing.
-    ///
-    /// # Errors
-    /// Whatever no client can have put there: a field at the top that is not known, or damage.
+    /// Strips the parts of a request that members ignore; None if there are none. Fails on damage
+    /// and on an unknown top-level field, which no client can cause.
     pub(crate) fn sift(
         &self,
         name: &str,
@@ -119,10 +111,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The message without what is left out; none if that is nothing.
-    ///
-    /// Members write what they do not know of a message after everything that they know of it, so
-    /// it begins with the first field that is not known here, and goes on to the end.
+    /// Members encode unknown fields after all known ones, so everything from the first unknown
+    /// field to the end of the message is stripped.
     fn sift(&mut self, schema: &Schema, bytes: &[u8]) -> Result<Option<Vec<u8>>, Finding> {
         if self.path.len() > DEPTH_MAX {
             return Err(Finding::TooDeep);
@@ -169,7 +159,6 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The next field and its value; None at the end.
     fn next<'b>(
         &self,
         schema: &Schema,

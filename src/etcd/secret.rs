@@ -9,13 +9,11 @@ use bytes::Bytes;
 pub struct Secret(Bytes);
 
 impl Secret {
-    /// Hides `bytes`.
     #[must_use]
     pub fn new(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }
 
-    /// The content, for the one place that hands it on.
     #[must_use]
     pub fn expose(&self) -> &Bytes {
         &self.0
@@ -28,12 +26,10 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Who we are to a cluster, and how that is shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// The user's name.
     pub name: String,
-    /// The password, which is UTF-8.
+    /// UTF-8.
     pub password: Secret,
 }
 

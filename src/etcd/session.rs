@@ -5,9 +5,9 @@
 //!                       --log in--> a new token, on every connection of the session
 //! ```
 //!
-//! The library's client keeps its token to itself, and it cannot send every request that etcd
-//! takes. So the token is put into the requests here, below the library, and what the library
-//! lacks is sent as it is. A token holds on every member, so it outlives a connection.
+//! `etcd-client` hides its token, and cannot send every request that etcd accepts. So the token is
+//! added here, below the library, and the missing requests are sent raw. A token is valid on every
+//! member, so it outlives a connection.
 //!
 //! # Source
 //! etcd `server/auth/simple_token.go`: a simple token lives for `--auth-token-ttl`, counted on each
@@ -32,11 +32,10 @@ use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
 
-/// A token that has not been renewed or used for so long is renewed: half of what etcd gives it by
-/// default.
+/// Half of etcd's default token TTL.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 
-/// Who we are to one cluster. Clones share one token.
+/// Our login to one cluster. Clones share one token.
 #[derive(Clone, Debug)]
 pub struct Session {
     credentials: Option<Credentials>,
@@ -45,7 +44,6 @@ pub struct Session {
     token: Token,
 }
 
-/// What came of a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
     /// There is a new token.
@@ -54,7 +52,6 @@ pub enum Login {
     AuthIsOff,
 }
 
-/// A connection to one endpoint.
 #[derive(Clone)]
 pub struct Connection {
     /// The library's client, which is large.
@@ -64,7 +61,6 @@ pub struct Connection {
 }
 
 impl Session {
-    /// Somebody with these credentials, or nobody.
     #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
@@ -75,7 +71,7 @@ impl Session {
         }
     }
 
-    /// Protected by this where endpoints begin with `https://`.
+    /// `tls` is used for `https://` endpoints.
     #[must_use]
     pub fn over(self, tls: Option<Tls>) -> Self {
         Self { tls, ..self }
@@ -102,13 +98,11 @@ impl Session {
             .over(self.tls.clone())
     }
 
-    /// Who we are.
     #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
 
-    /// What protects its connections, if anything.
     #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
@@ -121,9 +115,6 @@ impl Session {
     }
 
     /// A connection to `endpoint`, made with the first request.
-    ///
-    /// # Errors
-    /// If the endpoint or an option cannot be used.
     pub async fn connect(
         &self,
         endpoint: &str,
@@ -161,7 +152,7 @@ impl Session {
         self.credentials.is_some() || self.certified().is_some()
     }
 
-    /// True if a request would better wait for a login: it would be refused otherwise, or soon.
+    /// True if the token was refused or is about to expire.
     #[must_use]
     pub fn is_login_due(&self) -> bool {
         let held = self.token.held();
@@ -172,15 +163,12 @@ impl Session {
         (held.is_refused || is_old) && self.is_somebody()
     }
 
-    /// Forgets the token.
     pub fn forget(&self) {
         *self.token.held() = Held::default();
     }
 
-    /// Gets a new token; a certificate needs none, and logs in with the next request.
-    ///
-    /// # Errors
-    /// What the cluster answers; the old token stays.
+    /// Gets a new token, or keeps the old one on failure. A certificate needs none, and logs in
+    /// with the next request.
     pub async fn log_in(&self, connection: &Connection) -> Result<Login, Status> {
         let Some(credentials) = &self.credentials else {
             if self.is_somebody() {
@@ -215,7 +203,7 @@ impl Session {
     }
 }
 
-/// True if the answer asks for a token, or for another one. Nothing was done then.
+/// True if the request was not executed because it needs a new token.
 #[must_use]
 pub fn wants_login(status: &Status) -> bool {
     LOGIN_TEXTS
@@ -223,13 +211,12 @@ pub fn wants_login(status: &Status) -> bool {
         .any(|text| status.message().contains(text))
 }
 
-/// True if users or roles changed between a request and its turn: the same again does it.
+/// True if users or roles changed while the request was queued, so a retry will succeed.
 #[must_use]
 pub fn is_overtaken(status: &Status) -> bool {
     status.message().contains("revision") && wants_login(status)
 }
 
-/// True if the answer to a login says that the cluster does not check requests.
 fn is_auth_off(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition
         && status.message().contains("authentication is not enabled")
@@ -237,7 +224,7 @@ fn is_auth_off(status: &Status) -> bool {
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
-/// What a cluster says that asks for a login, or for another one.
+/// The errors that ask for a new token.
 ///
 /// # Source
 /// etcd `api/v3rpc/rpctypes/error.go`; the third is that of releases before 3.4.19 and 3.5.2.
@@ -250,9 +237,6 @@ pub const LOGIN_TEXTS: [&str; 4] = [
 
 impl Connection {
     /// Sends one request to `path`, such as `/etcdserverpb.Auth/UserAdd`, as it is.
-    ///
-    /// # Errors
-    /// What the endpoint answers, or that it cannot be reached.
     pub async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
     where
         Q: prost::Message + Send + Sync + 'static,
@@ -279,7 +263,6 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// The token of a session.
 #[derive(Clone, Default)]
 struct Token(Arc<Mutex<Held>>);
 
@@ -308,7 +291,7 @@ impl Held {
 
 impl Token {
     fn held(&self) -> MutexGuard<'_, Held> {
-        // Whoever held it only assigned fields.
+        // Holders only assign fields, so poisoning is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

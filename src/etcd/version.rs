@@ -1,4 +1,4 @@
-//! Release numbers of etcd, as they stand in headers, in `/version` and in options. Pure.
+//! Release numbers of etcd. Pure.
 
 use std::fmt;
 
@@ -9,11 +9,10 @@ use std::fmt;
 /// etcd 3.7.1 `server/etcdserver/api/rafthttp/util.go` serverVersion (uncaught panic).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// First number; 3.
     pub major: u32,
-    /// Second number; releases of one `major.minor` speak the same peer protocol.
+    /// Releases of one `major.minor` speak the same peer protocol.
     pub minor: u32,
-    /// Third number. Patch releases change what an entry does.
+    /// Patch releases can change the effect of an entry.
     pub patch: u32,
     /// False for a preview of the release, which comes before it. A preview speaks the protocol of
     /// its release, but nothing is known of how it applies entries.
@@ -21,7 +20,6 @@ pub struct Version {
 }
 
 impl Version {
-    /// The release with these numbers.
     #[must_use]
     pub const fn new(major: u32, minor: u32, patch: u32) -> Self {
         Self {
@@ -32,10 +30,7 @@ impl Version {
         }
     }
 
-    /// Reads `3.5.33`, or a preview such as `3.7.0-rc.1`; what follows a plus sign names a build,
-    /// and is passed over.
-    ///
-    /// None unless there are three plain numbers.
+    /// Parses `3.5.33`, or a preview such as `3.7.0-rc.1`. Ignores a `+build` suffix.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let release = text.split_once('+').map_or(text, |(release, _)| release);
@@ -54,13 +49,12 @@ impl Version {
         numbers.next().is_none().then_some(version)
     }
 
-    /// True for a preview.
     #[must_use]
     pub fn is_preview(self) -> bool {
         !self.is_final
     }
 
-    /// The same release line, without the patch: what compatibility is decided by.
+    /// Major and minor, which decide compatibility.
     #[must_use]
     pub fn line(self) -> (u32, u32) {
         (self.major, self.minor)

@@ -2,10 +2,9 @@
 //!
 //! Groups are not read: no message of etcd has any.
 
-/// One field's value as it stands in the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wire<'a> {
-    /// A number, an enumeration or a truth value.
+    /// A number, an enum or a bool.
     Varint(u64),
     /// Text, bytes or a message.
     Delimited(&'a [u8]),
@@ -13,16 +12,13 @@ pub(crate) enum Wire<'a> {
     Fixed,
 }
 
-/// Why bytes are not the fields of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    /// The bytes end inside a field.
     #[error("the bytes end inside a field")]
     Truncated,
-    /// A varint of more than 64 bits.
     #[error("a number has more than 64 bits")]
     Overlong,
-    /// A wire type that is a group's or that there is not.
+    /// A group, or an undefined wire type.
     #[error("field {0} has wire type {1}")]
     WireType(u64, u64),
     /// Fields are numbered from 1 to 2^29 - 1.
@@ -30,22 +26,17 @@ pub enum Flaw {
     Number(u64),
 }
 
-/// The fields of a message, in the order in which they stand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of the message in `bytes`.
     pub(crate) fn of(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The next field's number and value; None at the end.
-    ///
-    /// # Errors
-    /// Why the next bytes are no field.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, Flaw> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -69,9 +60,6 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads `bytes` as packed numbers.
-    ///
-    /// # Errors
-    /// Why they are not.
     pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), Flaw> {
         let mut numbers = Self { rest: bytes };
         while !numbers.rest.is_empty() {
@@ -80,7 +68,6 @@ impl<'a> Fields<'a> {
         Ok(())
     }
 
-    /// How many bytes were not read yet.
     pub(crate) fn rest_bytes(&self) -> usize {
         self.rest.len()
     }

@@ -1,4 +1,4 @@
-//! Holds acknowledgements back until what they speak of is durable in the standby. Pure.
+//! Holds acknowledgements back until their entries are durable in the standby. Pure.
 //!
 //! raft acknowledges an append as soon as it holds the entries. We hold them in memory only, and a
 //! leader of 3.6 or later never recovers from a member that lost what it acknowledged. So each
@@ -19,7 +19,7 @@ pub struct Ack {
     pub index: RaftIndex,
 }
 
-/// One leader at a time: a new term or another leader forgets what the last one matched.
+/// Tracks one leader at a time; a new term or leader resets the match index.
 #[derive(Debug)]
 pub struct AckGate {
     is_open: bool,
@@ -39,7 +39,6 @@ struct Matched {
 }
 
 impl AckGate {
-    /// A gate for a learner whose standby holds everything up to `durable`.
     #[must_use]
     pub fn new(durable: RaftIndex) -> Self {
         Self {
@@ -50,7 +49,6 @@ impl AckGate {
         }
     }
 
-    /// The highest index that the standby holds durably.
     #[must_use]
     pub fn durable(&self) -> RaftIndex {
         self.durable
@@ -68,7 +66,6 @@ impl AckGate {
         self.due()
     }
 
-    /// True if nothing is held back.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.is_open
@@ -82,7 +79,7 @@ impl AckGate {
         }
     }
 
-    /// raft wants to acknowledge everything up to `index`; returns what may be sent now.
+    /// Lowers raft's acknowledgement of `index` to one that may be sent now.
     pub fn hold(&mut self, leader: MemberId, term: Term, index: RaftIndex) -> Ack {
         let limit = self.limit();
         let matched = match &mut self.matched {
@@ -118,7 +115,7 @@ impl AckGate {
         self.due()
     }
 
-    /// What may be acknowledged now and was not yet.
+    /// The acknowledgement that has become possible since the last one.
     fn due(&mut self) -> Option<Ack> {
         let limit = self.limit();
         let matched = self.matched.as_mut()?;

@@ -1,8 +1,8 @@
-//! What the learner says to the primary, and when it says nothing. IO.
+//! Sends the learner's answers to the primary, and decides when to stay silent. IO.
 //!
-//! A leader sends next to nothing to a member that does not answer, and cuts its log as if there
-//! were none. So while the standby takes nothing, we are silent. A snapshot's request is the one
-//! thing that makes a leader keep its log: how long it may is decided in module `patience`.
+//! A leader sends almost nothing to a silent member, and compacts its log regardless of it. So we
+//! stay silent while the standby is stuck. Only an open snapshot request makes a leader keep its
+//! log; module `patience` limits that.
 
 use std::time::{Duration, Instant};
 
@@ -14,11 +14,11 @@ use crate::peer::Received;
 use crate::peer::kind::MessageKind;
 use crate::peer::stats::Channel;
 
-/// How long a leader waits for answers at most because its stream is not read yet. Answered
-/// earlier, it sends its backlog by POST, drops what exceeds 64 messages, and starts over.
+/// How long answers are withheld from a leader whose stream we do not read yet. Once answered, it
+/// POSTs its backlog, drops all but 64 messages, and starts over.
 const DETACHED_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Time between two looks at leaders that wait.
+/// How often open snapshot requests are checked.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 impl Learner {
@@ -73,8 +73,8 @@ impl Learner {
         !self.unheard.is_late()
     }
 
-    /// Told earlier, a leader would go on from the durable index, which its log no longer holds,
-    /// and send the snapshot again.
+    /// Answers a covered snapshot once it is durable. Before that, the leader would continue from
+    /// the durable index, which its log no longer holds, and send the snapshot again.
     pub(super) fn answer_covered(&mut self) {
         let State::Following(buffer) = &self.state else {
             return;
@@ -93,7 +93,7 @@ impl Learner {
         *self.is_voter.borrow()
     }
 
-    /// Lets no write of the primary wait for the standby, if it counts us as a voter.
+    /// If we are a voter, keeps the primary's writes from waiting for the standby.
     pub(super) fn serve_as_voter(&mut self) {
         if !*self.is_voter.borrow_and_update() {
             return;
@@ -116,7 +116,7 @@ impl Learner {
         }
     }
 
-    /// Notes whether the standby takes anything, and ends waits of leaders that last too long.
+    /// Tracks whether the standby is stuck, and cancels snapshot requests that last too long.
     pub(super) fn watch_standby(&mut self, now: Instant) {
         let is_stuck = self.channels.trouble.borrow_and_update().is_some();
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
@@ -151,7 +151,7 @@ impl Learner {
         all.filter(|snapshot| snapshot.cancelled().is_none())
     }
 
-    /// What leaders sent to us on average, as a measure of what they write.
+    /// Our average receive rate, as an estimate of the primary's write rate.
     fn bytes_per_second(&self, now: Instant) -> u64 {
         let stats = self.transport.stats();
         let bytes = stats.bytes_received(Channel::MsgApp) + stats.bytes_received(Channel::Post);

@@ -16,7 +16,6 @@ use raft::eraftpb;
 use crate::etcd::pb::raftpb;
 use crate::peer::kind::MessageKind;
 
-/// Why a message or an entry has no counterpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("a learner does not exchange raft messages of type {0}")]
@@ -26,10 +25,6 @@ pub enum Error {
     EntryType { index: u64, entry_type: u32 },
 }
 
-/// An inbound message for raft-rs.
-///
-/// # Errors
-/// [`Error`] for any type but append, heartbeat and snapshot, and for entries of an unknown type.
 pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, Error> {
     let msg_type = match MessageKind::from_number(message.r#type) {
         Some(MessageKind::App) => eraftpb::MessageType::MsgAppend,
@@ -72,7 +67,6 @@ fn snapshot_to_raft(metadata: raftpb::SnapshotMetadata) -> eraftpb::Snapshot {
     snapshot
 }
 
-/// The voters and learners of a raft group for raft-rs.
 #[must_use]
 pub fn conf_state_to_raft(conf_state: &raftpb::ConfState) -> eraftpb::ConfState {
     eraftpb::ConfState {
@@ -105,11 +99,7 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, Error> {
     })
 }
 
-/// An outbound message for etcd: only what etcd reads, so neither raft-rs's own fields 13
-/// to 16 nor the commit index of an answer.
-///
-/// # Errors
-/// [`Error::MessageType`] for any type but the two answers of a follower.
+/// Copies only the fields that etcd reads: not raft-rs's fields 13 to 16, nor the commit index.
 pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, Error> {
     let r#type = u32::try_from(message.msg_type as i32).unwrap_or(u32::MAX);
     let answers = [MessageKind::AppResp, MessageKind::HeartbeatResp];

@@ -1,4 +1,4 @@
-//! What the learner delivers, in the order of the primary's log.
+//! The learner's output, in the order of the primary's log.
 
 use tokio::sync::oneshot;
 
@@ -11,8 +11,8 @@ pub enum Delivery {
     /// Each entry comes once, in order. They count against the learner's limit in bytes until they
     /// are durable.
     Entries(Vec<CommittedEntry>),
-    /// The leader's log no longer holds what we lack. The standby must become a copy of this
-    /// database; entries go on from there.
+    /// The leader has compacted entries that we lack. The standby must become a copy of this
+    /// database; entries continue from there.
     Snapshot {
         database: Database,
         at: Cut,
@@ -23,8 +23,8 @@ pub enum Delivery {
     Beginning(Installed),
 }
 
-/// Tells the learner that the standby is where a delivery wants it. Until then no entries come.
-/// If it is dropped instead, none ever come.
+/// Tells the learner that the installation is done. No entries are delivered until then, and none
+/// ever if this is dropped.
 #[derive(Debug)]
 pub struct Installed(pub(super) oneshot::Sender<()>);
 

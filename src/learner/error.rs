@@ -1,10 +1,10 @@
-//! What ends a stream on the primary's side.
+//! Errors on the primary's side that stop a stream.
 
 use super::history::NewHistory;
 use super::{convert, membership};
 use crate::etcd::ids::{MemberId, RaftIndex};
 
-/// Why the stream cannot go on. Trying again helps with none of these.
+/// None of these is worth a retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// We once acknowledged more than we hold now.
@@ -19,7 +19,7 @@ pub enum Error {
         believed: RaftIndex,
         last: RaftIndex,
     },
-    /// Only a person can tell what the standby is to hold from now on.
+    /// An operator must decide which history the standby keeps.
     #[error(
         "the primary was restored from a backup or rebuilt, or a copy of it runs and reaches this \
          process: {0}; the standby stays as it is, as it may hold the only copy of what was lost; \

@@ -2,19 +2,18 @@
 //! argument.
 //!
 //! A primary that was restored from a backup, or rebuilt from one member, often keeps its cluster
-//! id, and its log begins anew or goes on from an earlier entry. Entries of that log must not be
-//! applied to what we hold. What gives it away:
+//! id, while its log restarts or continues from an earlier entry. Entries of that log must not be
+//! applied to the standby. The signs are:
 //!
 //! - it never had the member that we were;
 //! - it has another term at an index that we applied, or another entry (see module `overlap`);
-//! - its leader's log ends before what we applied, and that stays so: what a leader sent earlier
-//!   may still be on its way;
-//! - a leader of a term that has passed is heard for longer than one may go on that was replaced.
-//!   Where there is one voter, none is replaced. If a newer one is heard as well, somebody runs a
-//!   copy of the primary.
+//! - its leader's log keeps ending before our applied index (briefly is fine: older messages may
+//!   still be in flight);
+//! - a leader of a past term is heard for longer than a deposed leader can last; a single voter is
+//!   never deposed. If a newer leader is heard too, a copy of the primary is running.
 //!
-//! Each member id is drawn anew, and a cluster remembers the ids that were removed for good. So one
-//! that knows our former id has the history in which it was a member, and going on is safe.
+//! Member ids are never reused, and a cluster remembers removed ids for ever. So a cluster that
+//! knows our former id has the history in which we were a member, and continuing is safe.
 //!
 //! # Source
 //! etcd 3.7.1 `etcdutl/snapshot/v3_snapshot.go` saveDB,
@@ -27,7 +26,7 @@ use crate::etcd::pb::raftpb::Message;
 use crate::peer::former::Former;
 use crate::peer::kind::MessageKind;
 
-/// What shows that the primary has another history.
+/// Evidence that the primary has another history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NewHistory {
     #[error("a process of this stream found that out at index {index}")]
@@ -66,8 +65,8 @@ pub enum NewHistory {
     },
 }
 
-/// We are member `us`, and were `former` when the standby's checkpoint was written at `index`. What
-/// does the primary know of `former`?
+/// We were member `former` when the checkpoint was written at `index`; `known` is the primary's
+/// record of that id.
 #[must_use]
 pub fn of_members(
     us: MemberId,
@@ -78,7 +77,7 @@ pub fn of_members(
     (!is_ours).then_some(NewHistory::NeverOurs { former, index })
 }
 
-/// How long messages may be on their way that a leader sent before we applied its last entry.
+/// How long a leader's older messages may stay in flight.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// A leader that was replaced notices it within two election timeouts, of 50 s at most.
@@ -87,7 +86,7 @@ const REPLACED_MAX: Duration = Duration::from_secs(100);
 /// Doubts about the leaders that are heard.
 #[derive(Debug, Default)]
 pub(super) struct Doubts {
-    /// Since when a leader is heard whose term has passed, and when it was last.
+    /// When a leader of a past term was first and last heard.
     lower_term: Option<(Instant, Instant)>,
     is_lower_last: bool,
     /// Since when all logs ended too early.
@@ -100,17 +99,14 @@ impl Doubts {
         self.is_lower_last || self.shorter_log.is_some()
     }
 
-    /// True if no leader has what we applied. A leader whose append is not answered sends it again,
-    /// so it goes on showing what it has.
+    /// True if no leader's log reaches our applied index. A leader repeats an unanswered append, so
+    /// it keeps showing where its log ends.
     pub(super) fn is_shorter(&self) -> bool {
         self.shorter_log.is_some()
     }
 
-    /// Looks at an append or a heartbeat. The standby holds everything up to `applied`, and
-    /// `ours` is the highest term of a leader so far.
-    ///
-    /// # Errors
-    /// If there is no doubt any more that it belongs to another history.
+    /// Checks an append or a heartbeat. `ours` is the highest term of any leader so far. Fails once
+    /// another history is certain.
     pub(super) fn note(
         &mut self,
         now: Instant,

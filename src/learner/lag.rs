@@ -39,7 +39,6 @@ impl LagClock {
         }
     }
 
-    /// The standby holds everything up to `durable`.
     pub(crate) fn release(&mut self, durable: RaftIndex) {
         self.durable = durable;
         while self

@@ -16,7 +16,7 @@ pub struct Cut {
     pub index: RaftIndex,
     /// Of the entry there.
     pub term: Term,
-    /// Of the same one; none if it is not known, as after a snapshot.
+    /// Of the same entry; unknown after a snapshot.
     pub fingerprint: Option<Fingerprint>,
     /// Voters and learners of the primary as of that index; empty at index 0, where the first
     /// entries fill it.
@@ -170,7 +170,7 @@ impl Terms {
         self.last
     }
 
-    /// The term at `index`; None outside of what the log has ever held since it was cut.
+    /// None before the cut and after the last entry.
     fn at(&self, index: RaftIndex) -> Option<Term> {
         if index > self.last {
             return None;

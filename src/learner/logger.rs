@@ -1,4 +1,4 @@
-//! Passes what raft-rs logs on to our own log.
+//! Forwards the log of raft-rs to ours.
 
 use slog::{Drain, Level, Logger, OwnedKVList, Record};
 

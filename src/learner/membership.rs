@@ -19,7 +19,7 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb;
 
-/// What a conf change did to the membership.
+/// The effect of a conf change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     Added(Member),
@@ -34,7 +34,6 @@ pub enum MemberChange {
     Refused(&'static str),
 }
 
-/// A conf change that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("conf change at index {index} has the unknown type {kind}")]
@@ -51,7 +50,7 @@ pub enum Error {
 pub struct Membership {
     members: BTreeMap<MemberId, Member>,
     removed: BTreeSet<MemberId>,
-    /// Learners that were added or refused.
+    /// Second learners, which etcd may have added or refused.
     unsure: BTreeMap<MemberId, Member>,
 }
 
@@ -65,8 +64,7 @@ struct Context {
 }
 
 impl Membership {
-    /// The membership of a log that is cut where raft's group was `group`. Of its members those in
-    /// `members` are known with their URLs.
+    /// `group` is raft's configuration at the cut; `members` supplies the URLs that are known.
     pub fn new(members: impl IntoIterator<Item = Member>, group: &eraftpb::ConfState) -> Self {
         let mut known: BTreeMap<MemberId, Member> = members
             .into_iter()
@@ -82,7 +80,7 @@ impl Membership {
                 name: String::new(),
                 client_urls: Vec::new(),
             };
-            // Who votes is known better from raft than from any list.
+            // raft's configuration overrides the member list.
             known.entry(member.id).or_insert(member).is_learner = is_learner;
         }
         Self {
@@ -91,7 +89,7 @@ impl Membership {
         }
     }
 
-    /// The same, where these had been removed before.
+    /// Records ids that were removed earlier.
     #[must_use]
     pub fn without(mut self, removed: impl IntoIterator<Item = MemberId>) -> Self {
         self.removed.extend(removed);
@@ -103,7 +101,6 @@ impl Membership {
         self.members.values()
     }
 
-    /// Voters and learners.
     #[must_use]
     pub fn conf_state(&self) -> eraftpb::ConfState {
         let ids = |is_learner| {
@@ -114,9 +111,6 @@ impl Membership {
     }
 
     /// Applies one conf change, as etcd does.
-    ///
-    /// # Errors
-    /// [`Error`] for anything that etcd does not write.
     pub fn apply(
         &mut self,
         index: RaftIndex,
@@ -252,9 +246,6 @@ impl fmt::Display for MemberChange {
 }
 
 /// Can these be the voters and learners of an etcd cluster? raft-rs panics over some that cannot.
-///
-/// # Errors
-/// Why not.
 pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     let mut seen = BTreeSet::new();
     let all = group.voters.iter().chain(&group.learners);

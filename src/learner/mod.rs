@@ -12,10 +12,10 @@
 //!                              comes back and is acknowledged
 //! ```
 //!
-//! [`Learner`] is the task, for the life of the process. What it decides is in pure modules: the
-//! [`ReceiveBuffer`] checks, orders and limits what was received, [`Node`] is raft.
+//! [`Learner`] is the task, and lives as long as the process. Its decisions are in pure modules:
+//! [`ReceiveBuffer`] checks, orders and limits messages, and [`Node`] is raft.
 //!
-//! What the caller of [`Node`] must do, in this order:
+//! The caller of [`Node`] must, in this order:
 //!
 //! 1. Feed it each append and heartbeat ([`Node::handle_message`]), appends in the order of their
 //!    index if possible.

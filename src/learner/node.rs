@@ -1,8 +1,7 @@
 //! The raft state of a learner: messages in, acknowledgements and committed entries out. Pure.
 //!
-//! What raft-rs leaves to its caller, or would panic on, is done here: messages that contradict our
-//! log are refused before they reach it, acknowledgements pass the gate, and conf changes are
-//! translated.
+//! This covers the cases that raft-rs leaves to its caller or panics on: it refuses messages that
+//! contradict our log, passes acknowledgements through the gate, and translates conf changes.
 
 use std::collections::VecDeque;
 
@@ -23,7 +22,7 @@ use crate::peer::kind::MessageKind;
 use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
 
-/// What a snapshot means to us.
+/// How a snapshot relates to our log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offered {
     /// Our log covers it, so there is nothing to install. The leader goes on from its index once
@@ -35,7 +34,6 @@ pub enum Offered {
     Stale,
 }
 
-/// Something to be logged or acted on outside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Another leader, or the same one in a new term.
@@ -44,7 +42,6 @@ pub enum Event {
     Members(RaftIndex, MemberChange),
 }
 
-/// The learner.
 #[derive(Debug)]
 pub struct Node {
     us: MemberId,
@@ -76,9 +73,6 @@ impl Node {
     /// `members`: the primary's members as of the cut, as far as they are known; none when it
     /// begins with the cluster. Of those that are only in the cut's voters and learners we do not
     /// know the URLs, which matters only for conf changes that etcd refused because of them.
-    ///
-    /// # Errors
-    /// [`Error::CutMembers`]; [`Error::Raft`] if raft-rs refuses the configuration.
     pub fn new(
         us: MemberId,
         cut: Cut,
@@ -119,7 +113,6 @@ impl Node {
         })
     }
 
-    /// The last index received.
     #[must_use]
     pub fn last_index(&self) -> RaftIndex {
         self.log().last()
@@ -131,32 +124,29 @@ impl Node {
         RaftIndex(self.raw.0.raft.raft_log.committed)
     }
 
-    /// The highest commit index that a leader spoke of, which may be beyond what we hold.
+    /// The highest commit index of any leader; it may be beyond our log.
     #[must_use]
     pub fn leader_commit(&self) -> RaftIndex {
         self.leader_commit
     }
 
-    /// Everything up to here is durable in the standby.
     #[must_use]
     pub fn durable(&self) -> RaftIndex {
         self.gate.durable()
     }
 
-    /// The highest index acknowledged to a leader.
     #[must_use]
     pub fn acknowledged(&self) -> RaftIndex {
         self.gate.acknowledged()
     }
 
-    /// Acknowledges from now on what is received, durable or not: the primary counts us as a voter.
+    /// From now on acknowledges entries before they are durable: we have been made a voter.
     pub fn acknowledge_at_once(&mut self) {
         if let Some(ack) = self.gate.open() {
             self.messages.push_back(self.append_response(ack));
         }
     }
 
-    /// True if what is received is acknowledged, durable or not.
     pub(super) fn acknowledges_at_once(&self) -> bool {
         self.gate.is_open()
     }
@@ -179,11 +169,8 @@ impl Node {
         )
     }
 
-    /// Takes an append whose entries follow each other, or a heartbeat. False if it was ignored,
-    /// because its term has passed.
-    ///
-    /// # Errors
-    /// Any [`Error`] ends the stream: nothing may be answered afterwards.
+    /// Takes a well-formed append or a heartbeat; false if it was ignored as stale. After an error
+    /// nothing may be sent to the primary.
     pub fn handle_message(&mut self, mut message: raftpb::Message) -> Result<bool, Error> {
         if message.term < self.raw.0.raft.term {
             return Ok(false);
@@ -207,11 +194,8 @@ impl Node {
 
     /// Takes a snapshot's message, without the snapshot's data.
     ///
-    /// A node that was cut at the snapshot's index takes the same message again, and tells the
-    /// leader by it that everything up to there is durable.
-    ///
-    /// # Errors
-    /// Any [`Error`] ends the stream: nothing may be answered afterwards.
+    /// After the installation, a node cut at the snapshot's index takes the same message again,
+    /// which acknowledges it. After an error nothing may be sent to the primary.
     pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, Error> {
         if message.term < self.raw.0.raft.term {
             return Ok(Offered::Stale);
@@ -244,7 +228,7 @@ impl Node {
         self.drain_ready()
     }
 
-    /// The standby holds everything up to `index`: what was held back about it may be said now.
+    /// The standby holds everything up to `index`, which releases acknowledgements.
     ///
     /// # Panics
     /// If the durable index would fall, or pass the last entry yielded.
@@ -258,7 +242,6 @@ impl Node {
         }
     }
 
-    /// The next message to send.
     pub fn poll_message(&mut self) -> Option<raftpb::Message> {
         self.messages.pop_front()
     }
@@ -268,7 +251,6 @@ impl Node {
         self.committed.pop_front()
     }
 
-    /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -277,8 +259,8 @@ impl Node {
         self.raw.0.store()
     }
 
-    /// A leader's heartbeat carries no commit index above what it believes that we hold. One above
-    /// our log means that we lost what we acknowledged.
+    /// A heartbeat's commit index never exceeds the leader's match index for us. If it is beyond
+    /// our log, we have lost acknowledged entries.
     fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), Error> {
         let (believed, last) = (RaftIndex(message.commit), self.last_index());
         if believed <= last {
@@ -291,7 +273,7 @@ impl Node {
         })
     }
 
-    /// What is committed here must be the same in every leader's log.
+    /// Entries committed here must be the same in every leader's log.
     fn check_history(&self, message: &raftpb::Message) -> Result<(), Error> {
         let preceding = (RaftIndex(message.index), Term(message.log_term));
         let entries = message
@@ -317,8 +299,8 @@ impl Node {
         Ok(self.overlap.check(leader, &message.entries)?)
     }
 
-    /// A snapshot, too, must be of the history that we hold as committed: of the same term where
-    /// both have an entry, and of none before ours where it goes on.
+    /// A snapshot must fit our committed history too: the same term at an index that we hold, and
+    /// no lower term beyond it.
     fn check_snapshot(
         &self,
         leader: MemberId,
@@ -341,8 +323,7 @@ impl Node {
         }
     }
 
-    /// Does what raft-rs asks for, in the order it demands: take entries into the log, then let its
-    /// messages out, then apply what is committed.
+    /// In the order that raft-rs requires: append entries, send messages, apply committed entries.
     fn drain_ready(&mut self) -> Result<(), Error> {
         while self.raw.0.has_ready() {
             let mut ready = self.raw.0.ready();
@@ -366,8 +347,8 @@ impl Node {
         Ok(())
     }
 
-    /// Lets an answer of raft-rs out, acknowledgements through the gate. Raft acknowledges what it
-    /// holds, which may be more than a leader showed whose files were put back.
+    /// raft acknowledges its whole log, which may be longer than that of a leader restored from old
+    /// files, so the index is capped at the end of the append.
     fn answer(&mut self, message: eraftpb::Message) -> Result<(), Error> {
         let message = convert::from_raft(message)?;
         if message.r#type == MessageKind::AppResp.number() && !message.reject {
@@ -437,9 +418,6 @@ impl Node {
 
 /// Can a node be cut at this snapshot? [`Node::handle_snapshot`] asks by itself; without a node it
 /// must be asked before the snapshot is installed.
-///
-/// # Errors
-/// [`Error::SnapshotMembers`], [`Error::SnapshotWithoutUs`].
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), Error> {
     let metadata = message.snapshot.as_ref().and_then(|s| s.metadata.as_ref());
     let group = metadata.and_then(|metadata| metadata.conf_state.as_ref());
@@ -467,12 +445,11 @@ fn raft_error(what: &str, error: &raft::Error) -> Error {
     }
 }
 
-/// Leaves out the entries up to `committed`, which are known to be ours, too, if others follow.
+/// Drops the entries up to `committed`, which we already have, if others follow.
 ///
-/// Raft takes nothing of an append that begins below the commit index. That is harmless where a
-/// member acknowledges what it has; we acknowledge what is durable in the standby, which may end
-/// within a message. A leader that was probing sends on from there, and would not repeat what
-/// was ignored.
+/// raft ignores an append that starts below the commit index. That is harmless for a member that
+/// acknowledges its whole log, but our durable index may fall inside a message. A probing leader
+/// continues from there, and would not repeat the ignored entries.
 fn cut_below(message: &mut raftpb::Message, committed: RaftIndex) {
     let known = message
         .entries

@@ -1,7 +1,7 @@
 //! Makes each leader show our last committed entry before anything after it is taken. Pure.
 //!
-//! Raft takes entries of one index and term for the same entry. That ends where a member's files
-//! are put back: it was leader in that term before, and becomes it again.
+//! raft assumes that index and term identify an entry. That fails when a member is restored from
+//! old files and wins the same term a second time.
 //!
 //! ```text
 //!   what we hold   .. 7  8  9  10            9 and 10 were lost, as by a failed upgrade
@@ -10,8 +10,8 @@
 //!                           a new leader sends from here, or from its end
 //! ```
 //!
-//! A leader that begins after our last entry is told once to begin with it. If it believes that we
-//! hold more, it was told so by us, and insists.
+//! A leader that starts after our last entry is asked once to include it. If we have already
+//! acknowledged more to that leader, it ignores the request.
 //!
 //! # Source
 //! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; v3.4.23 `raft/progress.go` maybeDecrTo.
@@ -62,10 +62,7 @@ impl Overlap {
         })
     }
 
-    /// Looks at entries whose terms are those of ours.
-    ///
-    /// # Errors
-    /// If our last one is another one there.
+    /// Compares our last committed entry with the leader's. The terms are checked already.
     pub(super) fn check(&self, leader: MemberId, entries: &[Entry]) -> Result<(), NewHistory> {
         let Some((index, ours)) = self.last else {
             return Ok(());

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::peer::snapshot::Cancelled;
 
-/// A standby may elect a leader, and its connections may break, without any harm.
+/// Long enough for the standby to elect a leader or to reconnect.
 const STUCK_MAX: Duration = Duration::from_secs(3);
 
-/// What a leader may keep for us: this, or a quarter of its database if that is more.
+/// A leader may keep this much log for us, or a quarter of its database if that is more.
 const KEPT_BYTES_MIN: u64 = 256 << 20;
 
-/// What a leader is taken to write at least, in bytes per second. At first nothing is known of it.
+/// The lowest write rate that is assumed; at the start there is no measurement.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// A leader's wait so far.

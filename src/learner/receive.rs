@@ -1,5 +1,5 @@
-//! What stands before the node: every check, the order, and the one limit on what is received and
-//! not yet durable. Pure; the time is an argument.
+//! Checks and orders messages for the node, and limits the bytes that are received and not yet
+//! durable. Pure; the time is an argument.
 //!
 //! ```text
 //! append -> [sound?] -> reorder -> [fits?] -> node -> held until durable
@@ -26,12 +26,12 @@ use crate::peer::kind::MessageKind;
 /// The node with its buffers.
 #[derive(Debug)]
 pub struct ReceiveBuffer {
-    /// Everything that it yields must be polled from here.
+    /// The caller polls it for output.
     pub node: Node,
     reorder: Reorder,
     limit_bytes: usize,
     undurable: Undurable,
-    /// A reject that waits until everything is durable that can be.
+    /// A reject that waits until all committed entries are durable.
     probe: Option<Message>,
     counts: Counts,
     doubts: Doubts,
@@ -79,7 +79,6 @@ impl ReceiveBuffer {
         self.doubts.any()
     }
 
-    /// Messages that did not reach the node.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts {
@@ -88,10 +87,7 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Takes an append or a heartbeat.
-    ///
-    /// # Errors
-    /// As [`Node::handle_message`]; nothing may be said to the primary afterwards.
+    /// Takes an append or a heartbeat. After an error nothing may be sent to the primary.
     pub fn handle_message(&mut self, now: Instant, message: Message) -> Result<(), Error> {
         if !is_sound(&message) {
             self.counts.malformed += 1;
@@ -113,19 +109,12 @@ impl ReceiveBuffer {
         self.drain(now)
     }
 
-    /// Takes a snapshot's message.
-    ///
-    /// # Errors
-    /// As [`Node::handle_snapshot`].
     pub fn handle_snapshot(&mut self, message: Message) -> Result<Offered, Error> {
         self.reorder.observe_term(message.term);
         self.node.handle_snapshot(message)
     }
 
     /// The standby holds everything up to `index`.
-    ///
-    /// # Errors
-    /// As [`Node::handle_message`].
     pub fn handle_durable(&mut self, now: Instant, index: RaftIndex) -> Result<(), Error> {
         self.node.handle_durable(index);
         self.undurable.release(index);
@@ -134,10 +123,6 @@ impl ReceiveBuffer {
         self.drain(now)
     }
 
-    /// The time of [`ReceiveBuffer::poll_timeout`] has come.
-    ///
-    /// # Errors
-    /// As [`Node::handle_message`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), Error> {
         self.drain(now)
     }
@@ -161,13 +146,13 @@ impl ReceiveBuffer {
                 Step::Probe(probe) => self.probe = Some(probe),
             }
         }
-        // What is not committed cannot become durable, and where the message is lost that says that
-        // it is committed, nothing but the reject brings it.
+        // Do not wait for uncommitted entries: if the message that commits them was lost, only the
+        // reject makes the leader repeat it.
         let all_durable = self.node.durable() >= self.node.committed();
         // A leader that counts us as a voter waits for its answer, with every write.
         let is_due = all_durable || self.node.acknowledges_at_once();
         if let Some(probe) = self.probe.take_if(|_| is_due) {
-            // By now what it named may have come after all.
+            // The missing entries may have arrived meanwhile.
             if probe.index > self.node.last_index().0 {
                 self.step(now, probe)?;
             }
@@ -193,8 +178,7 @@ impl ReceiveBuffer {
         Ok(())
     }
 
-    /// What comes next in order is worth more than what is farther ahead. One message is always
-    /// accepted, however large.
+    /// Evicts appends that are farther ahead. An empty buffer accepts a message of any size.
     fn make_room(&mut self, now: Instant, message: &Message) -> bool {
         let wanted = self.undurable.bytes + cost_bytes(message);
         self.reorder
@@ -218,7 +202,7 @@ fn is_sound(message: &Message) -> bool {
     message.term > 0 && term <= message.term
 }
 
-/// What each index after the durable one costs.
+/// The memory cost of each entry after the durable index.
 #[derive(Debug, Default)]
 struct Undurable {
     first: RaftIndex,

@@ -15,9 +15,9 @@
 //!                           once the rest is drained
 //! ```
 //!
-//! Invariants: all that is held is of one term; at most one message per index; a message with
-//! entries is never given up for one without; `held_bytes` stays within the limit; what is given
-//! up is always told to the leader, which would otherwise believe it under way.
+//! Invariants: all held messages are of one term; at most one per index; a message with entries is
+//! never replaced by one without; `held_bytes` stays within the limit; every drop is reported to
+//! the leader, which would otherwise consider the message in flight.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,26 +25,24 @@ use std::time::{Duration, Instant};
 use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::peer::kind::MessageKind;
 
-/// Quiet time before a gap counts as one that nothing fills.
+/// A gap that does not shrink for this long counts as a loss.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// The longest quiet time that a slow link can make of it.
+/// Upper bound on the quiet time of a slow link.
 const QUIET_MAX: Duration = Duration::from_secs(4);
 
 /// After a probe that changed nothing, the next one follows this many quiet times later.
 const REPEAT_FACTOR: u32 = 5;
 
-/// What the caller does next.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
-    /// Step this message: it follows on what we have.
+    /// Step this message: it continues our log.
     Deliver(Message),
-    /// Step this message without entries: its index is beyond our last one, so that it is
-    /// rejected, and the leader resumes at what we have. Nothing held is lost by it.
+    /// Step this empty append: it is beyond our log, so raft rejects it and the leader resends.
+    /// Held messages are kept.
     Probe(Message),
 }
 
-/// The buffer.
 #[derive(Debug)]
 pub(super) struct Reorder {
     limit_bytes: usize,
@@ -88,23 +86,21 @@ impl Reorder {
         }
     }
 
-    /// What the held messages cost, in bytes.
     pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// How many messages were given up for want of space, since the start.
     pub(super) fn dropped_count(&self) -> u64 {
         self.dropped_count
     }
 
-    /// Sets the limit anew, and gives up what exceeds it, highest index first.
+    /// Drops messages beyond the new limit, highest index first.
     pub(super) fn set_limit(&mut self, now: Instant, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
         self.shrink(now);
     }
 
-    /// A leader of this term was heard: what is held from an earlier one is of no more use.
+    /// A newer term discards the held messages.
     pub(super) fn observe_term(&mut self, term: u64) {
         if term > self.term {
             self.term = term;
@@ -112,7 +108,6 @@ impl Reorder {
         }
     }
 
-    /// Forgets all that is held and dropped.
     pub(super) fn clear(&mut self) {
         self.held.clear();
         self.held_bytes = 0;
@@ -121,8 +116,7 @@ impl Reorder {
         self.lowest_at = None;
     }
 
-    /// Notes a MsgApp that was given up before it came here, for want of space: `index` and
-    /// `log_term` are those of its last entry (or of the message, if it has none).
+    /// Records a MsgApp that the caller dropped for lack of space.
     pub(super) fn note_dropped(&mut self, now: Instant, message: &Message) {
         self.observe_term(message.term);
         if message.term == self.term {
@@ -154,7 +148,7 @@ impl Reorder {
         None
     }
 
-    /// What to do now; to be called until it returns None, with the last index after each step.
+    /// Call until it returns None, passing the last index after each step.
     pub(super) fn poll(&mut self, now: Instant, last_index: u64) -> Option<Step> {
         self.note_last_index(now, last_index);
         if let Some(entry) = self.held.first_entry()
@@ -228,7 +222,7 @@ impl Reorder {
     fn drained(&mut self, now: Instant) {
         self.lowest_at = None;
         if self.held.is_empty() {
-            // The burst has ended: what was dropped from it is to be told now.
+            // The burst is over: report its drops now.
             self.pace /= 2;
             self.deadline = self.dropped.map(|_| now);
         } else {
@@ -291,7 +285,6 @@ pub(super) fn entry_cost_bytes(entry: &Entry) -> usize {
     entry.data.len().saturating_add(ENTRY_OVERHEAD_BYTES)
 }
 
-/// Memory that an append takes.
 pub(super) fn cost_bytes(message: &Message) -> usize {
     let entries: usize = message.entries.iter().map(entry_cost_bytes).sum();
     entries.saturating_add(ENTRY_OVERHEAD_BYTES)

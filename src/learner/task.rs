@@ -21,7 +21,6 @@ use crate::etcd::pb::raftpb::Message;
 use crate::exit::{Exit, Halt};
 use crate::peer::{Inbound, Received, Transport};
 
-/// One for the life of the process.
 #[derive(Debug)]
 pub struct Learner {
     pub(super) us: MemberId,
@@ -30,10 +29,10 @@ pub struct Learner {
     pub(super) channels: Channels,
     pub(super) state: State,
     lag: LagClock,
-    /// How far the primary was when it was first heard.
+    /// The primary's commit index when we first heard it.
     joined_at: Option<RaftIndex>,
     pub(super) started: Instant,
-    /// Since when the standby takes nothing.
+    /// Since when the standby accepts no writes.
     pub(super) stuck_since: Option<Instant>,
     /// A snapshot that our log covers. Its leader is answered once all of it is durable.
     pub(super) covered: Option<Received>,
@@ -42,21 +41,20 @@ pub struct Learner {
     pub(super) unheard: Unheard,
     /// Whether the primary counts us as a voter.
     pub(super) is_voter: watch::Receiver<bool>,
-    /// How many messages had been dropped when it first did.
+    /// The count of dropped messages when we became a voter.
     pub(super) dropped_before: Option<u64>,
     /// Nothing more comes from the transport, which acknowledges by itself.
     pub(super) is_given_up: bool,
 }
 
-/// What the learner is connected with.
 #[derive(Debug)]
 pub struct Channels {
     pub inbox: mpsc::Receiver<Inbound>,
     /// Not bounded in number: entries count against the limit in bytes until they are durable.
     pub deliveries: mpsc::UnboundedSender<Delivery>,
-    /// Up to where the standby holds what was delivered.
+    /// The last delivered index that the standby holds.
     pub durable: watch::Receiver<RaftIndex>,
-    /// Why the standby takes nothing, while it does not.
+    /// Set while the standby accepts no writes.
     pub trouble: watch::Receiver<Option<String>>,
     /// Up to here the standby lacks nothing that shows in a key.
     pub covered: watch::Receiver<RaftIndex>,
@@ -70,24 +68,22 @@ pub(super) enum State {
     Installing(Installing),
 }
 
-/// The standby is brought to the state in which entries can go on. Messages are ignored.
+/// Messages are ignored during an installation.
 #[derive(Debug)]
 pub(super) struct Installing {
     done: oneshot::Receiver<()>,
     at: Cut,
     /// None if the log goes on from its beginning.
     pub(super) snapshot: Option<Received>,
-    /// One that came meanwhile.
+    /// A snapshot that arrived meanwhile.
     pub(super) newer: Option<Received>,
 }
 
 /// Why the learner stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum End {
-    /// It was told to.
     #[error("stopped")]
     Stopped,
-    /// We are no longer a member of the primary.
     #[error(
         "this member was removed from the primary ({0}): add it again with `etcdctl member add \
          --learner`, then start this process again"
@@ -97,13 +93,13 @@ pub enum End {
     Raft(#[from] Error),
     #[error("member {from} sends something that this version does not know: {what}; upgrade")]
     Unknown { from: MemberId, what: String },
-    /// Nobody takes what it delivers.
+    /// Its channels were closed.
     #[error("the rest of the process has stopped")]
     Alone,
 }
 
 impl End {
-    /// The halt that this end means; none for an end that was asked for.
+    /// None for a requested stop.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let exit = match self {
@@ -147,11 +143,8 @@ impl Learner {
         }
     }
 
-    /// Lets it go on from here, where the standby is. A voter that is added with a URL in use is
-    /// refused, so those of the members are needed. They are as of now, and seldom change.
-    ///
-    /// # Errors
-    /// As [`Node::new`].
+    /// Continues from the standby's position. The members' URLs are needed because etcd refuses to
+    /// add a member whose URL is in use. The current URLs will do, as they seldom change.
     pub fn follow(&mut self, from: Cut) -> Result<(), Error> {
         let index = from.index;
         let mut members = self.transport.members();
@@ -205,8 +198,8 @@ impl Learner {
             ..
         } = &mut self.channels;
         tokio::select! {
-            // In this order: what became durable before a stop is still acknowledged, and what did
-            // before an installation belongs to the log before it.
+            // The order matters: a durable index is still acknowledged before a stop, and one from
+            // before an installation belongs to the old log.
             biased;
             changed = durable.changed() => {
                 changed.map_err(|_| End::Alone)?;
@@ -329,7 +322,7 @@ impl Learner {
         delivery: impl FnOnce(Installed) -> Delivery,
     ) -> Result<(), End> {
         let (installed, done) = oneshot::channel();
-        // Entries that came before it first.
+        // Deliver the earlier entries first.
         self.yield_all(Instant::now())?;
         self.state = State::Installing(Installing {
             done,
@@ -344,7 +337,7 @@ impl Learner {
             .map_err(|_| End::Alone)
     }
 
-    /// The standby is where it was to be brought.
+    /// Continues after an installation.
     fn go_on(&mut self) -> Result<(), End> {
         let State::Installing(installing) = &mut self.state else {
             return Ok(());
@@ -362,8 +355,7 @@ impl Learner {
         }
     }
 
-    /// Passes on everything that the node has to say and to deliver. Its answers speak only of what
-    /// is durable, so they need not wait for the entries.
+    /// Drains the node. Its answers cover only durable entries, so they can be sent first.
     fn yield_all(&mut self, now: Instant) -> Result<(), End> {
         self.answer(now);
         self.answer_covered();
@@ -398,7 +390,7 @@ impl Learner {
         match event {
             Event::Leader(leader, term) => tracing::info!(%leader, %term, "following a leader"),
             Event::Members(index, change) => {
-                // What had happened before we came is no news.
+                // Changes from before we joined are not logged.
                 if self.joined_at.is_some_and(|joined| *index > joined) {
                     tracing::info!(%index, %change, "the primary's membership changes");
                 }

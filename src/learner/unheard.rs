@@ -1,9 +1,9 @@
 //! Does the leader hear our acknowledgements? Pure; the time is an argument.
 //!
-//! They leave by a connection of their own. Where only its packets towards the leader are lost, as
-//! by a firewall that was restarted, neither side notices for minutes: members read such a stream
-//! without a time limit. But the leader's heartbeats come by another one, and name the index up to
-//! which it knows that we follow. If that stays below what we acknowledged, it does not hear us.
+//! They use their own connection. If only its packets towards the leader are lost, say after a
+//! firewall restart, neither side notices for minutes: members read such a stream without a
+//! timeout. But heartbeats arrive on another connection, and carry the leader's match index for us.
+//! If that stays below the acknowledged index, the leader does not hear us.
 //!
 //! # Source
 //! raft v3.7.0 `raft.go` sendHeartbeat.
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::etcd::pb::raftpb::Message;
 
-/// A leader names what it heard in its next heartbeat, at most a few seconds later.
+/// The next heartbeat confirms an acknowledgement, within a few seconds.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 /// The oldest acknowledgement that the leader has not confirmed.
@@ -21,16 +21,14 @@ pub(super) struct Unheard(Option<Waits>);
 
 #[derive(Debug)]
 struct Waits {
-    /// And its term.
+    /// Id and term.
     leader: (u64, u64),
     index: u64,
     since: Instant,
-    /// It has waited for too long.
     is_late: bool,
 }
 
 impl Unheard {
-    /// This acknowledgement was sent.
     pub(super) fn note_sent(&mut self, now: Instant, answer: &Message) {
         let leader = (answer.to, answer.term);
         if self.0.as_ref().is_none_or(|waits| waits.leader != leader) {
@@ -43,8 +41,7 @@ impl Unheard {
         }
     }
 
-    /// Takes a leader's heartbeat. True if it has not heard us for too long; then it is given as
-    /// long again.
+    /// True if the leader has not heard us for too long, which restarts the timer.
     pub(super) fn note_heartbeat(&mut self, now: Instant, heartbeat: &Message) -> bool {
         let leader = (heartbeat.from, heartbeat.term);
         let Some(waits) = self.0.as_mut().filter(|waits| waits.leader == leader) else {

@@ -1,4 +1,4 @@
-//! What the learner shows of itself.
+//! The learner's figures for the status page.
 
 use std::time::Instant;
 
@@ -7,7 +7,6 @@ use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// Last index received.
     pub received: RaftIndex,
     /// Last index that is committed and held here.
     pub committed: RaftIndex,
@@ -21,7 +20,6 @@ pub struct View {
     pub term: Term,
     /// Since when the log is followed, without an installation between.
     pub following_since: Option<Instant>,
-    /// When a leader was last heard.
     pub last_heard: Option<Instant>,
     /// Since when the standby lacks an entry that is known to be committed.
     pub behind_since: Option<Instant>,
@@ -30,6 +28,6 @@ pub struct View {
     pub counts: Counts,
     /// A leader waits until the standby has everything.
     pub is_waited_for: bool,
-    /// Somebody made us a voter of the primary.
+    /// We have been made a voter of the primary.
     pub is_voter: bool,
 }

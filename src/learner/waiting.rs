@@ -1,13 +1,12 @@
-//! What a learner answers that can use nothing but a snapshot. Pure; the time is an argument.
+//! The answers of a learner that needs a snapshot. Pure; the time is an argument.
 //!
-//! A leader goes back no further than to what it believes that we hold, and from 3.6 on it answers
-//! a rejection below that with the same append at once, over and over. What it believes is in its
-//! heartbeats. So appends stay unanswered until it believes nothing: then it is told that our log
-//! is empty, and sends its first entry, or a snapshot if it has compacted its log. That is so after
-//! each election, and for a member that was added again.
+//! A leader never goes back below its match index for us, and from 3.6 on answers a rejection below
+//! it with the same append, in a tight loop. Its heartbeats show that index. So appends stay
+//! unanswered until it is 0, as it is after an election and for a re-added member. Then we report
+//! an empty log, and the leader sends its first entry or, if that is compacted, a snapshot.
 //!
-//! Each answer to a heartbeat draws an append of up to 1 MiB, or a snapshot if the leader has cut
-//! its log meanwhile. So a leader that believes something is answered now and then only.
+//! Each heartbeat answer triggers an append of up to 1 MiB, or a snapshot if the leader has
+//! compacted its log meanwhile. So a leader with a match index above 0 is answered only rarely.
 //!
 //! # Source
 //! raft v3.6.0 `raft.go` sendHeartbeat, reset; `tracker/progress.go` MaybeDecrTo.
@@ -24,11 +23,10 @@ const ANSWER_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     believed: Option<Believed>,
-    /// When a heartbeat was answered last.
     answered: Option<Instant>,
 }
 
-/// Up to where a leader believes that we hold its log.
+/// A leader's match index for us.
 #[derive(Clone, Copy, Debug)]
 struct Believed {
     from: u64,
@@ -36,7 +34,6 @@ struct Believed {
     index: u64,
 }
 
-/// What to do about a message.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reaction {
     Ignore,

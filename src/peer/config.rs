@@ -6,41 +6,35 @@ use std::time::Duration;
 use super::codec::MESSAGE_BYTES_MAX;
 use crate::tls::Tls;
 
-/// What can be chosen about the transport. The defaults suit etcd's own.
+/// The defaults match etcd's.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What protects connections to members whose URLs begin with `https://`.
+    /// For members with `https://` URLs.
     pub tls: Option<Tls>,
-    /// What one frame or POST body may cost, in bytes. A leader fills a MsgApp up to 1 MiB, or
-    /// with one entry of any size.
+    /// Also limits a POST body. A leader fills a MsgApp up to 1 MiB, or with one entry of any size.
     pub frame_bytes_max: usize,
-    /// What all POST bodies being read may cost together, in bytes.
+    /// Total for all POST bodies being read.
     pub bodies_bytes_max: usize,
     /// Time between link heartbeats on the streams we write; members wait five seconds.
     pub link_heartbeat: Duration,
     /// A stream that we read is dead after this long without a byte.
     pub silence: Duration,
-    /// Longest wait for a member's answer to a request of ours.
     pub answer_timeout: Duration,
     /// Time between two polls of members and versions.
     pub poll_interval: Duration,
     /// How long answers must have been muted before a snapshot is cut off. More than the
     /// members' election timeout.
     pub hold_after_mute: Duration,
-    /// Folder for databases that leaders send, a file for each until it is installed. Nobody else
-    /// may use it. Without one, every snapshot fails.
+    /// Folder for received databases until they are installed; must not be shared. Without one,
+    /// every snapshot fails.
     pub spool: Option<PathBuf>,
-    /// What a snapshot must leave free on the spool's disk, in bytes.
     pub spool_free_bytes_min: u64,
-    /// Largest database that is taken, in bytes.
     pub snapshot_bytes_max: u64,
-    /// A transfer that brings next to nothing for so long has failed. A leader may be slow in
-    /// reading its own disk.
+    /// A transfer that stalls for this long has failed. Allows for a leader with a slow disk.
     pub snapshot_silence: Duration,
-    /// How long nothing is said to a leader after its snapshot failed: at first, and doubled each
-    /// time up to [`Config::snapshot_retry_max`]. More than `hold_after_mute`.
+    /// How long a leader gets no answers after its snapshot failed. Doubles with each failure, and
+    /// must exceed `hold_after_mute`.
     pub snapshot_retry_min: Duration,
-    /// See [`Config::snapshot_retry_min`].
     pub snapshot_retry_max: Duration,
 }
 

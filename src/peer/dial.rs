@@ -32,7 +32,6 @@ use super::version::Version;
 /// Shortest time between two dials of one stream: ten per second, as members do.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longest time between two dials of one stream.
 const DIAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// A stream that lasts less than this counts as one more failure.
@@ -65,17 +64,15 @@ struct Dialer {
     shared: Arc<Shared>,
     link: Arc<Link>,
     kind: StreamKind,
-    /// Dials in a row that did not end in a stream that lasted.
+    /// Consecutive dials that produced no lasting stream.
     failures: u32,
     /// The answer last reported, which is not reported again until it changes.
     reported: Option<DialAnswer>,
 }
 
-/// How one dial ended.
 enum Outcome {
     Streamed,
     Failed,
-    /// We are removed.
     Removed,
     /// The stream carries a field that we do not know.
     Unknown,
@@ -172,9 +169,9 @@ impl Dialer {
 
     /// Reads until the stream ends, and returns why it did.
     ///
-    /// A process that was stopped for a while still finds the rest of a stream in its own buffers,
-    /// which the member closed long ago. As long as that counted as a stream, the leader would be
-    /// answered and, having no other way, would POST its backlog.
+    /// A process that was suspended finds buffered data of a stream that the member has long
+    /// closed. If that counted as a live stream, we would answer the leader, which would then POST
+    /// its whole backlog.
     async fn read(
         &self,
         body: &mut Incoming,
@@ -312,13 +309,11 @@ impl Decoder {
     }
 }
 
-/// The pause after this many failures in a row: doubled each time, up to a second, jittered.
 fn backoff(failures: u32) -> Duration {
     let doublings = failures.saturating_sub(1).min(10);
     jittered((DIAL_INTERVAL * 2_u32.pow(doublings)).min(DIAL_INTERVAL_MAX))
 }
 
-/// Up to a quarter longer.
 fn jittered(pause: Duration) -> Duration {
     pause + pause.mul_f64(fastrand::f64() / 4.0)
 }

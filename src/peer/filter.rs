@@ -1,4 +1,4 @@
-//! What may pass between the primary and the learner. Pure; the time is an argument.
+//! Filters the messages between the primary and the learner. Pure; the time is an argument.
 //!
 //! A learner has no vote, but the peer port trusts it completely. Each row is something that a
 //! learner can do to real members; each is impossible here, and has a test of its name in
@@ -26,7 +26,7 @@
 //! | H18 | change the context of a heartbeat | the leader crashes, from 3.7 on | filter |
 //! | H19 | acknowledge more than the leader has | it crashes, or sends endless snapshots | filter |
 //!
-//! This is the last place before the wire. It trusts nobody, and rests only on what was received:
+//! This is the last check before the wire. It relies only on received messages:
 //!
 //! - only answers to appends and heartbeats leave;
 //! - their term is never above what a leader named;
@@ -81,10 +81,8 @@ pub enum Refused {
     Context,
     #[error("the same rejection of index {index} was sent a moment ago")]
     RepeatedReject { index: RaftIndex },
-    /// Nobody gets answers.
     #[error("answers are muted")]
     Muted,
-    /// This member gets none for a while.
     #[error("member {to} gets no answers until it may send its snapshot again")]
     Paused { to: MemberId },
     #[error("not joined yet")]
@@ -105,7 +103,7 @@ pub fn for_learner(message: &Message, peer: MemberId, us: MemberId) -> Option<Me
     (is_ours && is_wanted).then_some(kind)
 }
 
-/// Remembers what was received and decides what may be sent.
+/// Decides from the messages received which ones may be sent.
 #[derive(Debug)]
 pub struct Filter {
     us: MemberId,
@@ -115,7 +113,7 @@ pub struct Filter {
     members: BTreeMap<MemberId, Heard>,
 }
 
-/// What one member has sent.
+/// Facts from the messages of one member.
 #[derive(Debug, Default)]
 struct Heard {
     term: u64,
@@ -127,11 +125,10 @@ struct Heard {
     rejected: Option<(Rejection, Instant)>,
 }
 
-/// What makes two rejections the same: term, index, hint.
+/// Term, index and hint.
 type Rejection = (u64, u64, u64);
 
 impl Filter {
-    /// It has heard nobody, so nothing may leave.
     #[must_use]
     pub fn new(us: MemberId) -> Self {
         Self {
@@ -153,13 +150,12 @@ impl Filter {
         self.durable = index;
     }
 
-    /// Forgets a member that is gone.
     pub fn forget(&mut self, member: MemberId) {
         self.members.remove(&member);
     }
 
-    /// A connection with a member ended. If it is started again with old files, it may lack what it
-    /// had in the same term, and a leader that is sent an acknowledgement of that crashes.
+    /// A connection to a member closed. If the member restarts from old files, it may lack entries
+    /// that it had in the same term, and acknowledging those crashes it.
     pub fn forget_log(&mut self, member: MemberId) {
         if let Some(heard) = self.members.get_mut(&member) {
             heard.last_index = 0;
@@ -187,11 +183,6 @@ impl Filter {
         self.highest_term
     }
 
-    /// May this message leave for `to`, at this time?
-    ///
-    /// # Errors
-    /// [`Refused`], except for the variants that the transport adds: muted, paused, not joined,
-    /// unknown member, queue full.
     pub fn check(&mut self, now: Instant, to: MemberId, message: &Message) -> Result<(), Refused> {
         if message.from != self.us.0 || message.to != to.0 {
             return Err(Refused::Address);

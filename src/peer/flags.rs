@@ -1,6 +1,6 @@
-//! What a member was started with, as it tells on its client URL. IO.
+//! Reads a member's command-line flags from its client URL. IO.
 //!
-//! Only flags are told: what stands in the environment or in a file is not.
+//! Settings from the environment or a configuration file are not visible there.
 //!
 //! # Source
 //! etcd 3.4 to 3.7 `etcdhttp` serveVars, with the `cmdline` of Go's package `expvar`.
@@ -13,7 +13,6 @@ use super::members::{Error, fetch};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::tls::Tls;
 
-/// A member's command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Flags {
     cmdline: Vec<String>,
@@ -23,16 +22,12 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Asks the member at this client URL.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub async fn fetch(tls: Option<&Tls>, url: &str, limit: Duration) -> Result<Self, Error> {
         let reply = fetch(tls, url, "/debug/vars", limit).await?;
         serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)
     }
 
-    /// The value of a flag, which may have been experimental once; the last one counts.
+    /// Also accepts the `experimental-` form of the flag. The last occurrence wins.
     #[must_use]
     pub fn value(&self, flag: &str) -> Option<&str> {
         let mut found = None;
@@ -65,7 +60,6 @@ impl Flags {
         index?.as_u64().map(RaftIndex)
     }
 
-    /// The value of a flag that is a number.
     #[must_use]
     pub fn number(&self, flag: &str) -> Option<u64> {
         self.value(flag).and_then(|value| value.parse().ok())

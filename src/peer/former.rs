@@ -1,7 +1,7 @@
 //! Asks the primary whether it ever had a member. IO.
 //!
-//! A member refuses the streams of one that was removed, for good, in other words than those of one
-//! that never was.
+//! A member refuses the stream dial of a removed member with a different answer than that of an
+//! unknown one, and remembers removals for ever.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go` streamHandler.
@@ -15,12 +15,10 @@ use super::members::{self, fetch_members};
 use crate::etcd::ids::MemberId;
 use crate::tls::{Target, Tls};
 
-/// What a cluster knows of a member id.
+/// Whether an id is, or ever was, a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Former {
-    /// It is a member.
     Present,
-    /// It was one.
     Removed,
     Never,
 }
@@ -28,7 +26,7 @@ pub enum Former {
 /// How much is read of a refusal, in bytes.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// Asks the members of the cluster that has us about `former`; none if nobody can tell now.
+/// Asks the voters about `former`; None if none of them can tell right now.
 pub async fn ask(
     tls: Option<&Tls>,
     joined: &Found,
@@ -58,7 +56,7 @@ async fn ask_one(
     let Identity { cluster, us } = joined.identity;
     let listing = fetch_members(tls, url, limit).await?;
     let lists = |id| listing.members.iter().any(|member| member.id == id);
-    // One that has not applied our addition may not know of an earlier removal either.
+    // A member that has not applied our addition may not know of an earlier removal either.
     if listing.cluster != cluster || !lists(us) {
         return Ok(None);
     }

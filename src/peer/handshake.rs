@@ -1,8 +1,8 @@
 //! The header rules between peers, in both directions. Pure.
 //!
-//! What we send: `X-Server-From`, `X-Server-Version`, `X-Min-Cluster-Version`, `X-Etcd-Cluster-ID`
-//! and, on stream dials, `X-Raft-To`. `X-PeerURLs` is left out on purpose: a member that does not
-//! know us yet would keep a connection to it for good.
+//! We send `X-Server-From`, `X-Server-Version`, `X-Min-Cluster-Version`, `X-Etcd-Cluster-ID` and,
+//! on stream dials, `X-Raft-To`. `X-PeerURLs` is omitted on purpose: a member that does not know us
+//! yet would keep a connection to it for ever.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go`, `util.go`, `stream.go`; same in 3.3 to 3.6.
@@ -13,18 +13,13 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use super::version::{self, Version};
 use crate::etcd::ids::{ClusterId, MemberId};
 
-/// Member that sends the request.
 pub const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
-/// Release of the sender.
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
-/// Oldest cluster version the sender works with.
 pub const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
-/// Cluster of the sender.
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
-/// Member that is meant; on stream dials only.
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 
-/// Answer texts, as members write them and look for them.
+/// Response bodies. Members match on these exact texts.
 pub mod texts {
     /// 412: the version headers do not fit.
     pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
@@ -46,16 +41,13 @@ pub mod texts {
     pub const REFUSED_MESSAGE: &str = "error processing raft message";
 }
 
-/// Who we are in the primary, once known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The primary cluster.
     pub cluster: ClusterId,
-    /// Our own member ID there.
     pub us: MemberId,
 }
 
-/// Headers of a request of ours. `to`: the member dialled, for stream dials.
+/// `to` is set for stream dials only.
 #[must_use]
 pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId>) -> HeaderMap {
     let mut headers = HeaderMap::new();
@@ -94,7 +86,6 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The answer's body, without the newline.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -106,9 +97,6 @@ impl Refusal {
 }
 
 /// Checks the headers that all raft requests carry. `version`: the release we claim to be.
-///
-/// # Errors
-/// [`Refusal::IncompatibleVersion`], then [`Refusal::ClusterMismatch`].
 pub fn check_request(
     headers: &HeaderMap,
     identity: Identity,
@@ -127,10 +115,6 @@ pub fn check_request(
     Ok(())
 }
 
-/// Checks that a stream dial means us.
-///
-/// # Errors
-/// [`Refusal::ToMismatch`].
 pub fn check_to(headers: &HeaderMap, identity: Identity) -> Result<(), Refusal> {
     if text(headers, &RAFT_TO) == Some(identity.us.to_string().as_str()) {
         Ok(())
@@ -139,19 +123,17 @@ pub fn check_to(headers: &HeaderMap, identity: Identity) -> Result<(), Refusal> 
     }
 }
 
-/// The member that the request names as its sender.
 #[must_use]
 pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     text(headers, &SERVER_FROM).and_then(MemberId::parse_hex)
 }
 
-/// The cluster named by an answer.
 #[must_use]
 pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
     text(headers, &CLUSTER_ID).and_then(ClusterId::parse_hex)
 }
 
-/// What a member's answer to our stream dial means.
+/// A member's answer to our stream dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialAnswer {
     /// 200: the body is the stream.
@@ -173,7 +155,7 @@ pub enum DialAnswer {
     Unexpected(StatusCode),
 }
 
-/// Reads a member's answer to our stream dial. `body`: the beginning of the body, if not 200.
+/// `body` matters only if the status is not 200.
 #[must_use]
 pub fn read_dial_answer(
     status: StatusCode,
@@ -212,7 +194,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// The values are hexadecimal numbers and versions, so that they always make a header.
+/// Values are ids, versions and constants, so they are always valid.
 fn put(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);

@@ -1,10 +1,9 @@
-//! What the transport passes to the learner.
+//! Events that the transport passes to the learner.
 
 use super::snapshot::Received;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::raftpb::Message;
 
-/// Something from the primary that concerns the learner.
 #[derive(Debug, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "nearly all are messages")]
 pub enum Inbound {
@@ -17,13 +16,8 @@ pub enum Inbound {
     /// Another cluster answers at a member's URL.
     ClusterMismatch {
         at: MemberId,
-        /// None if it did not say.
         theirs: Option<ClusterId>,
     },
     /// A message has a field this version does not know: nothing more may be applied.
-    Unknown {
-        from: MemberId,
-        /// What is unknown, as a phrase.
-        what: String,
-    },
+    Unknown { from: MemberId, what: String },
 }

@@ -1,4 +1,4 @@
-//! Finds out who we are in the primary. IO.
+//! Looks up our member id in the primary. IO.
 //!
 //! A learner cannot predict its ID: the member that added it hashed the time of day into it. So the
 //! members are asked for their list, and we are the one with our advertised URL.
@@ -20,12 +20,9 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::tls::Tls;
 
-/// What the primary says about us.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// We are a learner of it.
     Found(Found),
-    /// It does not have us, or not yet.
     NotListed {
         cluster: ClusterId,
         members: Vec<Member>,
@@ -35,13 +32,12 @@ pub enum Lookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub identity: Identity,
-    /// We among them, ascending by ID.
+    /// Ascending by id, including us.
     pub members: Vec<Member>,
     /// Of the first member that answers; None if no one does.
     pub versions: Option<Versions>,
 }
 
-/// Why there is no answer to rely on.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no peer URL of the primary is given")]
@@ -77,7 +73,7 @@ pub enum Error {
     },
 }
 
-/// What went wrong at each URL.
+/// The error of each URL.
 #[derive(Debug)]
 pub struct Causes(pub Vec<(String, members::Error)>);
 
@@ -95,9 +91,6 @@ impl fmt::Display for Causes {
 ///
 /// URLs are compared as text, without a slash at the end. `limit`: for each request. Members that
 /// have not applied our addition yet do not list us: ask again.
-///
-/// # Errors
-/// [`Error`].
 pub async fn find_self(
     tls: Option<&Tls>,
     primary_peer_urls: &[String],
@@ -135,7 +128,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 type Answers = Vec<(String, Result<Listing, members::Error>)>;
 
-/// Returns the lookup and the URL it rests on.
+/// Also returns the URL whose answer was used.
 fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), Error> {
     let mut listings = Vec::new();
     let mut causes = Vec::new();

@@ -76,13 +76,12 @@ impl MessageKind {
             .and_then(|position| Self::ALL.get(position).copied())
     }
 
-    /// The number on the wire.
     #[must_use]
     pub fn number(self) -> u32 {
         u32::from(self as u8)
     }
 
-    /// An answer of this kind to a message that we got, without an index.
+    /// A reply of this kind to `message`, without an index.
     #[must_use]
     pub fn answer(self, us: MemberId, message: &Message) -> Message {
         Message {

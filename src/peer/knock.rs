@@ -1,15 +1,15 @@
-//! Makes members connect to a URL before it is any member's, to find out whether they can. IO.
+//! Tests whether members can reach our URL before we are added. IO.
 //!
 //! ```text
 //! we      POST /raft, with our URL --> member
 //! member  POST /raft, its answer   --> our URL
 //! ```
 //!
-//! A member answers somebody whom it does not know at the URL that the question names. The question
-//! is a pre-vote of the first term. It is the one message of raft that never changes the state of
-//! its receiver, whatever term it has, and in a term that is over the answer is always no.
+//! A member answers an unknown sender at the URL in the request. We send a pre-vote for term 1: it
+//! is the only raft message that never changes its receiver's state, and for a past term the answer
+//! is always no.
 //!
-//! A member keeps the URL in memory until it is started again. So one URL always asks under one id.
+//! A member remembers the URL until it restarts, so each URL always uses the same sender id.
 //!
 //! # Source
 //! etcd 3.4 to 3.7 `rafthttp/http.go` addRemoteFromRequest, `rafthttp/transport.go` AddRemote;
@@ -44,12 +44,12 @@ pub struct Knock<'a> {
     pub cluster: ClusterId,
     /// Ours. It must have a port and no path, or members cannot read it.
     pub url: &'a str,
-    /// How long an answer may take.
+    /// Timeout of each request.
     pub limit: Duration,
 }
 
 impl Knock<'_> {
-    /// Whom members take us for: an id that is no member's.
+    /// A made-up id that depends only on the cluster and the URL.
     fn caller(&self) -> Identity {
         let text = format!("{}{}", self.cluster, self.url);
         Identity {
@@ -58,11 +58,7 @@ impl Knock<'_> {
         }
     }
 
-    /// Asks a member at one of its peer URLs. That it takes the question does not mean that it
-    /// reaches us: that shows when it comes.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// Success means only that the member accepted the request, not that it reaches us.
     pub async fn ask(&self, member: MemberId, at: &str, release: Version) -> Result<(), Error> {
         let caller = self.caller();
         let question = Message {
@@ -93,9 +89,6 @@ impl Knock<'_> {
     }
 
     /// Connects to the URL ourselves, as this visitor.
-    ///
-    /// # Errors
-    /// [`Error`], if nobody answers.
     pub async fn visit(&self, visitor: MemberId) -> Result<(), Error> {
         let caller = Identity {
             us: visitor,
@@ -123,5 +116,5 @@ impl Knock<'_> {
     }
 }
 
-/// What this program answers to `GET /members` before it has joined.
+/// Our answer to `GET /members` before we have joined.
 pub(super) const MEMBERS_UNKNOWN: &str = "member list not known";

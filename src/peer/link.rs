@@ -1,4 +1,4 @@
-//! Everything between us and one member: its URLs, its streams, and what waits to be sent to it.
+//! The connection state of one member: URLs, streams and send queues.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,6 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
 use crate::tls::{Target, UrlError};
 
-/// The two kinds of streams between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamKind {
     MsgApp,
@@ -23,7 +22,7 @@ pub(super) enum StreamKind {
 impl StreamKind {
     pub(super) const ALL: [Self; 2] = [Self::MsgApp, Self::Message];
 
-    /// How it is called in paths.
+    /// As in request paths.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::MsgApp => "msgapp",
@@ -39,27 +38,25 @@ impl StreamKind {
     }
 }
 
-/// Messages that wait for a member on the stream it dialled; about 60 bytes each, since only
-/// answers leave.
+/// Only answers are queued, of about 60 bytes each.
 const STREAM_QUEUE_MESSAGES: usize = 4096;
 
 /// Messages that wait to be POSTed to a member; about 60 bytes each.
 const POST_QUEUE_MESSAGES: usize = 64;
 
-/// Everything between us and one member.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(super) id: MemberId,
-    /// The member is gone, or everything ends.
+    /// Cancelled when the member is removed or the transport stops.
     pub(super) ended: CancellationToken,
     /// Something POSTs to it.
     pub(super) is_posted_to: AtomicBool,
-    /// Its streams are dialled.
+    /// Its dial tasks have been started.
     pub(super) is_dialled: AtomicBool,
     /// Snapshot requests of the member that are under way.
     pub(super) snapshots: AtomicUsize,
     pauses: Mutex<Pauses>,
-    /// Streams that we dialled and that are up: msgapp, message.
+    /// Which streams that we dialled are up, by [`StreamKind`].
     dialled: [AtomicBool; 2],
     served: [Slot; 2],
     posts: mpsc::Sender<Bytes>,
@@ -129,17 +126,14 @@ impl Link {
         lock(&self.slot(kind).0).1 = None;
     }
 
-    /// When the member may send a snapshot again.
     pub(super) fn pauses(&self) -> MutexGuard<'_, Pauses> {
         lock(&self.pauses)
     }
 
-    /// Is there a stream of this kind that the member dialled?
     pub(super) fn is_served(&self, kind: StreamKind) -> bool {
         lock(&self.slot(kind).0).1.is_some()
     }
 
-    /// Whether we read this stream of the member now.
     pub(super) fn is_dialled(&self, kind: StreamKind) -> bool {
         self.dialled_flag(kind).load(Ordering::Relaxed)
     }
@@ -212,7 +206,7 @@ impl Link {
     }
 }
 
-/// A panic elsewhere does not make what is inside any worse.
+/// Ignores poisoning: the guarded values stay consistent after a panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -14,21 +14,19 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::tls::{Target, Tls};
 
-/// What `GET /members` says.
+/// The response to `GET /members`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The cluster that answered.
     pub cluster: ClusterId,
     /// Ascending by ID.
     pub members: Vec<Member>,
 }
 
-/// Why a member gives no usable answer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Http(#[from] http::Error),
-    /// Client ports answer so, too.
+    /// A 404, which is how client ports answer.
     #[error("this looks like a client port; peer URLs usually end in 2380")]
     NoPeerPort,
     #[error("status {status}: {text}")]
@@ -51,13 +49,9 @@ pub enum Error {
     Starting,
 }
 
-/// Longest answer that is read, in bytes; a member takes a few hundred.
+/// A member needs a few hundred bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Asks the member at `url` for the members of its cluster.
-///
-/// # Errors
-/// [`Error`].
 pub async fn fetch_members(
     tls: Option<&Tls>,
     url: &str,
@@ -94,10 +88,6 @@ fn is_from_flags(members: &[Member], url: &str) -> bool {
     members.iter().all(|member| !member.is_learner) && own.map_or_else(are_all_new, is_new)
 }
 
-/// Asks the member at `url` for its release and the cluster's.
-///
-/// # Errors
-/// [`Error`].
 pub async fn fetch_version(
     tls: Option<&Tls>,
     url: &str,
@@ -115,10 +105,6 @@ pub async fn fetch_version(
     })
 }
 
-/// Asks the member at `url` what time it is there.
-///
-/// # Errors
-/// [`Error`].
 pub async fn fetch_clock(
     tls: Option<&Tls>,
     url: &str,

@@ -10,9 +10,9 @@
 //!   POST /raft             <-- post <----+--- link <-- filter <-- Transport::send
 //! ```
 //!
-//! The peer port trusts everybody who reaches it, and several mistakes of a learner crash a member.
-//! So what leaves passes two narrow places: [`filter`] for messages, which has the table of these
-//! mistakes, and `server::answer` for status codes.
+//! A member's peer port trusts every client, and several mistakes of a learner crash it. So all
+//! output passes one of two checks: [`filter`] for messages (it lists these mistakes), and
+//! `server::answer` for status codes.
 //!
 //! Before there is a learner, [`knock`] finds out whether members can reach us.
 //!

@@ -10,7 +10,6 @@
 
 use std::time::{Duration, Instant};
 
-/// A time without answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
     pub(super) since: Instant,

@@ -1,4 +1,4 @@
-//! Follows who is in the primary and which releases its voters run, by asking them. IO.
+//! Polls the primary for its member list and the releases of its voters. IO.
 //!
 //! The list tells where to dial. A member is new when any member lists it and gone when none does;
 //! lists differ for a moment, because each member answers from what it has applied. Up to 3.5 a
@@ -77,9 +77,9 @@ struct Poll {
 /// Whether the primary still lists us. Pure; the time is an argument.
 #[derive(Debug, Default)]
 struct Listed {
-    /// Members that did once.
+    /// Members that have listed us.
     by: BTreeSet<MemberId>,
-    /// Since when none does of those that answer.
+    /// Since when no responding member lists us.
     left_out: Option<Instant>,
 }
 
@@ -87,9 +87,9 @@ struct Listed {
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 impl Listed {
-    /// Takes who lists us now, and who answers and does not. Returns a member that no longer does,
-    /// if we are gone. Members of a primary that was restored from a backup say so in no other way,
-    /// as they never heard of us.
+    /// `by` list us now, `not_by` respond and do not. Once we count as removed, returns a member
+    /// that stopped listing us. A primary restored from a backup gives no other sign, as it has
+    /// never heard of us.
     fn note(&mut self, now: Instant, by: &[MemberId], not_by: &[MemberId]) -> Option<MemberId> {
         self.by.extend(by);
         let former = not_by.iter().find(|member| self.by.contains(member));
@@ -127,7 +127,7 @@ impl Poll {
                 Some(listing) if listing.cluster != self.identity.cluster => {
                     self.report_stranger(member, listing.cluster).await;
                 }
-                // A cluster has members: an empty list is no news of it.
+                // Every cluster has members, so an empty list means nothing.
                 Some(listing) if listing.members.is_empty() => {}
                 Some(listing) if self.is_in(&listing.members) => {
                     if is_voter(self.identity.us, &listing.members) {
@@ -143,7 +143,7 @@ impl Poll {
         let answering = by.iter().chain(&not_by).copied().collect();
         self.shared.answering.send_replace(answering);
         let gone = self.listed.note(Instant::now(), &by, &not_by);
-        // Before we joined there is nobody to be told.
+        // Before we join there is no learner to tell.
         if let Some(by) = gone.filter(|_| *self.shared.is_active.borrow()) {
             self.shared.note_removed(by).await;
         }
@@ -171,7 +171,7 @@ impl Poll {
         self.shared.set_roster(self.identity.us, roster);
     }
 
-    /// Claims the smallest version of the voters, and notes all.
+    /// Records the releases of the voters, and claims the lowest as ours.
     fn mirror(&mut self) {
         let smallest = {
             let roster = self.shared.roster.borrow();
@@ -199,7 +199,6 @@ impl Poll {
     }
 }
 
-/// The member list and the version of one member.
 async fn ask(shared: &Shared, link: &Arc<Link>) -> (MemberId, Option<Listing>, Option<Versions>) {
     let Some(url) = link.url() else {
         return (link.id, None, None);
@@ -215,7 +214,7 @@ async fn ask(shared: &Shared, link: &Arc<Link>) -> (MemberId, Option<Listing>, O
     (link.id, listing.ok(), versions.ok())
 }
 
-/// The members that any list has, as the first one has them.
+/// The union of the lists; the first record of each member wins.
 fn merge(listings: Vec<Vec<Member>>) -> Option<Vec<Member>> {
     let mut members: BTreeMap<MemberId, Member> = BTreeMap::new();
     for member in listings.into_iter().flatten() {

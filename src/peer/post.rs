@@ -1,7 +1,7 @@
 //! POSTs our messages to a member that has not dialled our message stream. IO.
 //!
-//! That is the case only for a moment after joining or after its stream broke. One request at a
-//! time, each on its own connection; what cannot be delivered is lost, as raft expects of it.
+//! That happens only briefly, after joining or after its stream broke. Requests go one at a time,
+//! each on its own connection. Undeliverable messages are dropped, which raft tolerates.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What all tasks of the transport share.
+//! State shared by the tasks of the transport.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,35 +24,32 @@ use crate::etcd::ids::{MemberId, Term};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
-/// A cluster has a handful of members, and anybody can name another one.
+/// A cluster has few members, but a client can claim any id.
 const VISITORS_MAX: usize = 256;
 
-/// State of the transport.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: Arc<Config>,
     pub(super) stats: Arc<Stats>,
-    /// To the learner, which always takes what comes at once.
+    /// To the learner, which drains it promptly.
     inbound: mpsc::Sender<Inbound>,
-    /// Snapshots that come in.
     pub(super) transfers: Arc<Transfers>,
     pub(super) identity: watch::Sender<Option<Identity>>,
-    /// The members of the primary, ascending by id, we among them.
+    /// The members of the primary, ascending by id, including us.
     pub(super) roster: watch::Sender<Vec<Member>>,
     pub(super) versions: watch::Sender<Option<Versions>>,
     /// Every release that a voter runs.
     pub(super) releases: watch::Sender<BTreeSet<Version>>,
-    /// False while we only answer what members ask of every member.
+    /// False while we only answer probes and version requests.
     pub(super) is_active: watch::Sender<bool>,
-    /// Since when answers are muted.
     pub(super) muted_since: watch::Sender<Option<Instant>>,
     /// The primary counts us as a voter.
     pub(super) is_voter: watch::Sender<bool>,
     /// A member of our cluster said that we were removed.
     pub(super) removed_by: watch::Sender<Option<MemberId>>,
-    /// Members that answered when they were asked last.
+    /// Members that answered the last poll.
     pub(super) answering: watch::Sender<BTreeSet<MemberId>>,
-    /// A member reached us, and took us for the member that we are.
+    /// A member has reached us under our member id.
     pub(super) is_met: AtomicBool,
     /// Wakes the poll of the members.
     pub(super) refresh: Notify,
@@ -102,7 +99,7 @@ impl Shared {
         lock(&self.visitors)
     }
 
-    /// Notes that somebody who calls itself so was here.
+    /// `from` is the id that the request claims, unverified.
     pub(super) fn note_visitor(&self, from: MemberId) {
         let mut visitors = self.visitors();
         if visitors.len() >= VISITORS_MAX {
@@ -123,7 +120,6 @@ impl Shared {
         lock(&self.links).values().cloned().collect()
     }
 
-    /// Takes the members as they are now, and among them what we are.
     pub(super) fn set_roster(&self, us: MemberId, roster: Vec<Member>) {
         self.reconcile(us, &roster);
         if voter::is_voter(us, &roster) {
@@ -132,7 +128,7 @@ impl Shared {
         self.roster.send_replace(roster);
     }
 
-    /// Makes links for new members, gives known ones their URLs, ends those of members gone.
+    /// Creates, updates and closes links to match the member list.
     fn reconcile(&self, us: MemberId, members: &[Member]) {
         let mut links = lock(&self.links);
         links.retain(|id, link| {
@@ -151,7 +147,7 @@ impl Shared {
         }
     }
 
-    /// Passes something to the learner, if that still runs.
+    /// Does nothing once the learner has stopped.
     pub(super) async fn pass(&self, inbound: Inbound) {
         let _stopped = self.inbound.send(inbound).await;
     }
@@ -162,7 +158,7 @@ impl Shared {
         self.pass(Inbound::Removed { by }).await;
     }
 
-    /// Decides about a message that `peer` sent, and passes it to the learner or drops it.
+    /// Passes a message from `peer` to the learner, or drops it.
     pub(super) async fn take_message(&self, us: MemberId, peer: MemberId, message: Message) {
         let Some(kind) = filter::for_learner(&message, peer, us) else {
             self.stats.messages_dropped.increment();
@@ -180,9 +176,9 @@ impl Shared {
 
     /// Notes that the primary counts us as a voter. That ends with our removal only.
     ///
-    /// From then on members get no msgapp stream of ours, which carries nothing anyway. So they
-    /// take us for one that is down: they let it be removed at any time, and no leader that ends
-    /// makes us the next one.
+    /// From then on we refuse msgapp streams, which carry nothing anyway, so members consider us
+    /// down. They then allow our removal at any time, and a leader that shuts down does not
+    /// transfer leadership to us.
     ///
     /// # Source
     /// etcd 3.7.1 `server/etcdserver/api/rafthttp/stream.go` streamReader.run,
@@ -204,7 +200,7 @@ impl Shared {
         }
     }
 
-    /// Another member than before, as far as is known.
+    /// Resets the state that belongs to a member id.
     pub(super) fn begin_as(&self, us: MemberId) {
         *self.filter() = Filter::new(us);
         self.is_voter.send_replace(false);
@@ -217,7 +213,7 @@ impl Shared {
         is_silent && *self.is_voter.borrow()
     }
 
-    /// Acknowledges what a leader sent, in the place of the learner.
+    /// Acknowledges a leader's message on behalf of the learner.
     pub(super) fn acknowledge(&self, us: MemberId, kind: MessageKind, message: &Message) {
         let is_past = Term(message.term) < self.filter().highest_term();
         let answer = voter::acknowledge(us, kind, message).filter(|_| !is_past);
@@ -229,12 +225,10 @@ impl Shared {
         }
     }
 
-    /// A member reached us by the id that we have.
     pub(super) fn note_met(&self) {
         self.is_met.store(true, Ordering::Relaxed);
     }
 
-    /// Notes what a member has shown by a message.
     pub(super) fn note_received(&self, peer: MemberId, kind: MessageKind, message: &Message) {
         let highest = {
             let mut filter = self.filter();

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that only rises, or a gauge.
+/// Also used as a gauge.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -26,7 +26,6 @@ impl Counter {
     }
 }
 
-/// The ways by which bytes come in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
     /// The stream of appends that we dial.
@@ -54,7 +53,6 @@ impl Channel {
     }
 }
 
-/// What was counted since the start.
 #[derive(Debug, Default)]
 pub struct Stats {
     bytes_received: [Counter; 4],
@@ -63,7 +61,6 @@ pub struct Stats {
     pub messages_dropped: Counter,
     /// Outgoing messages that the filter refused, or for which there was no room.
     pub refused: Counter,
-    /// Rejections among the messages sent.
     pub rejects_sent: Counter,
     /// Messages lost after they were accepted for sending.
     pub send_failures: Counter,
@@ -71,7 +68,7 @@ pub struct Stats {
     pub streams_dialled: Counter,
     /// Gauge: streams that members dialled and we write.
     pub streams_served: Counter,
-    /// Streams that ended because of what was in them.
+    /// Streams closed because of a decoding error.
     pub stream_errors: Counter,
     pub snapshots_begun: Counter,
     /// Snapshots received to their end.

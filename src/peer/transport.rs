@@ -25,8 +25,7 @@ use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 use crate::tls::Port;
 
-/// What may wait for the learner, which is never busy for long. Appends have 1 MiB at most, unless
-/// a single entry is larger.
+/// The learner is never busy for long. An append is at most 1 MiB, unless one entry is larger.
 const INBOX_MAX: usize = 64;
 
 /// Which streams between us and a member are up.
@@ -50,8 +49,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// A transport that knows nobody, and the queue of what it receives. That must be taken from it
-    /// at once, as members drop a stream that is not read for five seconds.
+    /// Drain the returned queue promptly: members drop a stream that is not read for five seconds.
     #[must_use]
     pub fn new(config: Config) -> (Self, mpsc::Receiver<Inbound>) {
         let (inbound, inbox) = mpsc::channel(INBOX_MAX);
@@ -81,7 +79,6 @@ impl Transport {
         tasks.wait().await;
     }
 
-    /// Makes the spool's folder and removes what an earlier process left there.
     async fn clear_spool(&self) {
         let Some(folder) = self.shared.config.spool.clone() else {
             return;
@@ -94,7 +91,7 @@ impl Transport {
         }
     }
 
-    /// Starts what dials and POSTs to each member as it becomes known.
+    /// Starts the dial and POST tasks of each new member.
     async fn start_links(&self, tasks: &TaskTracker) {
         let mut roster = self.shared.roster.subscribe();
         let mut active = self.shared.is_active.subscribe();
@@ -120,8 +117,8 @@ impl Transport {
         }
     }
 
-    /// Answers what members ask of every member, and refuses their streams: another process may be
-    /// this member just as well. Without effect once we joined.
+    /// Answers probes and version requests but refuses streams, since another replica may be acting
+    /// as this member. Does nothing once we have joined.
     pub fn introduce(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
         if *self.shared.is_active.borrow() {
             return;
@@ -150,20 +147,19 @@ impl Transport {
         assert!(!before, "joined before");
     }
 
-    /// Whether the primary counts us as a voter, by what its members list or its log says. We stay
-    /// one until we are removed.
+    /// Whether the primary's member list or log makes us a voter. Only our removal ends that.
     #[must_use]
     pub fn is_voter(&self) -> watch::Receiver<bool> {
         self.shared.is_voter.subscribe()
     }
 
-    /// The log says that the primary counts us as a voter. From now on acknowledgements leave that
-    /// speak of more than is durable; and while we are muted, the transport gives them by itself.
+    /// The log has made us a voter. From now on acknowledgements may exceed the durable index, and
+    /// while muted the transport sends them itself.
     pub fn set_voter(&self) {
         self.shared.set_voter();
     }
 
-    /// True if a member reached us, and took us for the member that we are.
+    /// True once a member has reached us under our member id.
     #[must_use]
     pub fn is_met(&self) -> bool {
         self.shared.is_met.load(Ordering::Relaxed)
@@ -175,23 +171,22 @@ impl Transport {
         self.shared.removed_by.subscribe()
     }
 
-    /// The members that answered when they were asked last, every few seconds.
+    /// The members that answered the last poll.
     #[must_use]
     pub fn answering(&self) -> BTreeSet<MemberId> {
         self.shared.answering.borrow().clone()
     }
 
-    /// Who we are, once that is known.
     #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.shared.identity()
     }
 
-    /// Replaces the member list: dials who is new, hangs up on who is gone, uses new URLs from the
-    /// next dial on. Without effect before [`Transport::join`].
+    /// Dials new members, disconnects removed ones, and uses new URLs from the next dial on. Does
+    /// nothing until our identity is known.
     ///
-    /// The transport polls the list by itself. A learner that replays old conf changes must not
-    /// set what they say: it calls [`Transport::refresh`] instead.
+    /// The transport polls the list itself. A learner that replays old conf changes must call
+    /// [`Transport::refresh`] instead.
     pub fn set_members(&self, mut members: Vec<Member>) {
         let Some(identity) = self.shared.identity() else {
             return;
@@ -205,13 +200,13 @@ impl Transport {
         self.shared.refresh.notify_one();
     }
 
-    /// The primary's members, ascending by ID and we among them; empty before we joined.
+    /// Ascending by id, including us; empty before we join.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.shared.roster.borrow().clone()
     }
 
-    /// What we claim to be: the lowest release of a voter. None before any member named its own.
+    /// The versions we claim: those of the oldest voter. None until a member has reported its own.
     #[must_use]
     pub fn versions(&self) -> Option<Versions> {
         *self.shared.versions.borrow()
@@ -253,11 +248,7 @@ impl Transport {
         self.shared.filter().set_durable(index);
     }
 
-    /// Sends a message to a member, without waiting. That it is accepted does not mean that it
-    /// arrives.
-    ///
-    /// # Errors
-    /// [`Refused`]: it must not leave, or cannot right now.
+    /// Queues a message without waiting. It may still be lost.
     pub fn send(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
         self.shared.send(to, message)
     }
@@ -270,7 +261,7 @@ impl Transport {
         }
     }
 
-    /// The latest snapshot of a leader, as it goes on; none before the first.
+    /// The progress of the latest transfer.
     #[must_use]
     pub fn snapshot_progress(&self) -> watch::Receiver<Option<Progress>> {
         self.shared.transfers.progress()
@@ -281,13 +272,12 @@ impl Transport {
         &self.shared.stats
     }
 
-    /// Who has asked us for something, by its own word, and when it did last.
+    /// The time of the last request from each claimed member id.
     #[must_use]
     pub fn visitors(&self) -> BTreeMap<MemberId, std::time::Instant> {
         self.shared.visitors().clone()
     }
 
-    /// Which streams are up, member by member.
     #[must_use]
     pub fn streams(&self) -> Vec<MemberStreams> {
         let of = |link: Arc<Link>| MemberStreams {

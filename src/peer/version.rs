@@ -4,7 +4,7 @@ use std::fmt;
 
 pub use crate::etcd::version::Version;
 
-/// What etcd takes a missing version header for.
+/// etcd's default for a missing version header.
 pub(crate) const ABSENT: Version = Version::new(2, 0, 0);
 /// The oldest cluster version that 3.3 to 3.7 work with, and so do we.
 pub const OLDEST_CLUSTER: Version = Version::new(3, 0, 0);
@@ -14,12 +14,10 @@ pub const OLDEST_CLUSTER: Version = Version::new(3, 0, 0);
 pub enum ClusterVersion {
     /// Nothing agreed on yet: the first seconds of a cluster.
     Undecided,
-    /// Agreed.
     Decided(Version),
 }
 
 impl ClusterVersion {
-    /// Reads `not_decided` or a version.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == NOT_DECIDED {
@@ -41,7 +39,6 @@ impl fmt::Display for ClusterVersion {
 /// The content of a `/version` answer, of members and of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// Release of the server.
     pub server: Version,
     /// Version of the cluster, as that server sees it.
     pub cluster: ClusterVersion,

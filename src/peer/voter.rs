@@ -1,14 +1,13 @@
-//! What a member answers that the primary counts as a voter, although it never votes. Pure.
+//! Our answers once the primary counts us as a voter, although we never vote. Pure.
 //!
-//! Somebody promoted this learner, or added it without `--learner`. From then on writes of the
-//! primary may need its acknowledgement, and so does its removal. So everything that a leader sends
-//! is acknowledged at once, whether it is kept or not.
+//! This learner was promoted, or added without `--learner`. The primary's writes, including our
+//! removal, may now need our acknowledgement. So everything a leader sends is acknowledged at once,
+//! whether we keep it or not.
 //!
-//! That loses nothing. Raft commits what a majority has, and elects who has a majority of votes.
-//! Any two majorities share a member. As we never vote, the member that they share is another one:
-//! it has the committed entry, and votes for no candidate that lacks it. This holds for two
-//! memberships that differ by one member, too, so also while we are promoted or removed. For each
-//! size of a cluster a test below goes through all of these majorities.
+//! That loses nothing. Commits and elections both need a majority, and any two majorities share a
+//! member. Since we never vote, the shared member is not us: it has the committed entry, and votes
+//! for no candidate that lacks it. This also holds for two memberships that differ by one member,
+//! so while we are being promoted or removed. A test below enumerates these majorities.
 //!
 //! A member that did this must never be a learner again: the leader believes that it has entries
 //! which it may have dropped, and from 3.6 on never sends them again. It is removed, and added

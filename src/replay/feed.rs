@@ -13,7 +13,6 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::resolve::{Rules, UnknownVersion};
 use crate::pipeline::{CommittedEntry, Judge};
 
-/// The reading side.
 #[derive(Debug)]
 pub(super) struct Feed {
     entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
@@ -23,20 +22,19 @@ pub(super) struct Feed {
     /// Not sent yet.
     ready: Vec<CommittedEntry>,
     ready_bytes: usize,
-    /// Handed over, and not known to be in the standby: the last entry of each piece, and its
-    /// bytes.
+    /// The last index and the size of each piece that is sent and not yet durable.
     open: VecDeque<(RaftIndex, usize)>,
     open_bytes: usize,
 }
 
-/// The other side has ended, and says itself why.
+/// The replica has stopped, and reports the reason itself.
 struct Gone;
 
 const PIECE_ENTRIES: usize = 256;
 const PIECE_BYTES: usize = 1 << 20;
-/// What may be read and not in the standby.
+/// Limit on entries that are read and not yet durable.
 const OPEN_BYTES_MAX: usize = 64 << 20;
-/// What an entry takes beside its data.
+/// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 
 impl Feed {
@@ -58,7 +56,7 @@ impl Feed {
         }
     }
 
-    /// Reads until the end, the last entry that is wanted or the end of the other side.
+    /// Reads up to `until` or the end of the files, unless the replica stops first.
     pub(super) fn run(mut self, source: &Source, checkpoint: &Checkpoint) -> Result<(), Fatal> {
         let mut release = source.last_release();
         for entry in source.entries(checkpoint)? {
@@ -70,7 +68,7 @@ impl Feed {
             if let Some(changed) = source.release_of(index)
                 && release != Some(changed)
             {
-                // What was read before is applied by the rules before.
+                // Earlier entries must be applied under the earlier rules.
                 if self.flush(0).is_err() {
                     return Ok(());
                 }
@@ -86,12 +84,12 @@ impl Feed {
                 return Ok(());
             }
         }
-        // If the other side is gone, it knows why.
+        // A replica that has stopped reports the reason itself.
         let _gone = self.flush(usize::MAX);
         Ok(())
     }
 
-    /// Hands over what is ready, and waits until no more than `bytes_max` are open.
+    /// Sends the ready entries, and waits until at most `bytes_max` are not durable.
     fn flush(&mut self, bytes_max: usize) -> Result<(), Gone> {
         let ready = std::mem::take(&mut self.ready);
         if let Some(last) = ready.last().map(|entry| entry.entry.index) {

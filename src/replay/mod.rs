@@ -1,5 +1,5 @@
-//! A stream from files: what is on the disks of a primary, in a saved snapshot or in a captured log
-//! goes the way of entries that a running primary sends. IO.
+//! Replays a primary's data directories, a saved snapshot or a captured log through the same path
+//! as entries from a running primary. IO.
 //!
 //! ```text
 //! data directories --+
@@ -47,40 +47,28 @@ pub enum From {
     /// Data directories of stopped members of one primary, and captured logs.
     DataDirs(Vec<PathBuf>),
     /// A saved snapshot, and the log after it.
-    Snapshot {
-        /// The file.
-        file: PathBuf,
-        /// A member's log.
-        wal: Option<PathBuf>,
-    },
+    Snapshot { file: PathBuf, wal: Option<PathBuf> },
 }
 
-/// What to replay, and how far.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The files.
     pub from: From,
-    /// The release of the primary, where it is known better than the files tell.
+    /// Overrides the release that the files indicate.
     pub primary_version: Option<Version>,
-    /// The primary's cluster, where the files do not tell.
+    /// For files that do not name their cluster.
     pub primary_cluster: Option<ClusterId>,
-    /// Apply entries that may have been committed, or not.
+    /// Also apply entries that may not have been committed.
     pub include_undetermined: bool,
     /// The last entry to apply.
     pub until_index: Option<RaftIndex>,
     /// The last revision to apply.
     pub until_revision: Option<Revision>,
-    /// How the standby is written.
     pub replica: replica::Options,
     /// Where to write the primary's state at the end.
     pub dump_state: Option<PathBuf>,
 }
 
-/// Replays until the end of the files or the last entry that is wanted.
-///
-/// # Errors
-/// [`Fatal`]; the standby is then at the index of its checkpoint, and the same command goes on
-/// there.
+/// After an error the standby is at its checkpoint, and the same command continues from there.
 pub async fn run(
     standby: Etcd,
     options: Options,
@@ -118,7 +106,6 @@ fn stopped() -> Fatal {
     Fatal::new(Exit::Failed, message)
 }
 
-/// What applying entries needs to know.
 struct Replay {
     options: Options,
     rules: Rules,

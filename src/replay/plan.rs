@@ -1,4 +1,4 @@
-//! What to do with files, given what the standby holds. IO.
+//! Plans a replay from the files and the standby's checkpoint. IO.
 
 use std::path::{Path, PathBuf};
 
@@ -11,12 +11,11 @@ use crate::replay::offline::{self, MemberDir};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile};
 
-/// What to do.
 #[derive(Debug)]
 pub(super) struct Plan {
     /// A database to install first.
     pub(super) install: Option<Target>,
-    /// Where the standby is then.
+    /// The checkpoint after that installation.
     pub(super) checkpoint: Checkpoint,
 }
 
@@ -29,7 +28,7 @@ struct Database<'a> {
 }
 
 impl Plan {
-    /// Decides, and makes sure that the entries can be had. Writes nothing.
+    /// Also checks that the entries are available. Writes nothing.
     pub(super) fn of(
         source: &Source,
         held: &Checkpoint,
@@ -38,7 +37,7 @@ impl Plan {
     ) -> Result<Self, Fatal> {
         check_until(held, options)?;
         let database = source.database(options)?;
-        // Of a standby between two states nothing but a database makes one state.
+        // Only a database can repair a standby that is between two states.
         let is_between = held.phase != Phase::Streaming;
         let is_usable = |database: &Database<'_>| {
             let index = database.contents.raft.index;
@@ -46,7 +45,7 @@ impl Plan {
             is_first || held.is_by_content() || is_newer
         };
         let usable = database.filter(is_usable);
-        // If all that the standby holds is in doubt, so is from which history it is.
+        // A standby that must be compared by content may be of any history.
         if !is_first && !held.is_by_content() {
             let settled = Checkpoint {
                 phase: Phase::Streaming,
@@ -115,7 +114,7 @@ fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
     Fatal::new(Exit::CannotResume, message)
 }
 
-/// What the standby holds already cannot be taken back.
+/// A replay cannot roll the standby back.
 fn check_until(held: &Checkpoint, options: &Options) -> Result<(), Fatal> {
     let index = options.until_index.filter(|until| *until < held.index);
     let revision = options

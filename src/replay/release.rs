@@ -1,4 +1,4 @@
-//! By the rules of which release entries are read. IO.
+//! Chooses the release whose rules apply to the entries. IO.
 
 use super::source::Source;
 use crate::etcd::version::Version;
@@ -22,7 +22,7 @@ pub(super) fn rules(source: &Source) -> Result<Rules, Fatal> {
     Rules::of(version).map_err(|error| Fatal::new(Exit::Usage, error))
 }
 
-/// The release of a cluster of which its own files tell the minor release only.
+/// Guesses the patch release: a cluster's own files record only the minor one.
 fn likely(cluster: Option<&str>) -> Result<Version, Fatal> {
     let known = cluster
         .and_then(Version::parse)

@@ -1,4 +1,4 @@
-//! What was replayed, for whoever asked for it. Pure.
+//! The report of a replay. Pure.
 
 use std::time::Duration;
 
@@ -10,12 +10,9 @@ use crate::pipeline::Tally;
 use crate::pipeline::entry::{self, Committed, Op};
 use crate::replica;
 
-/// What was done.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Name of the stream.
     pub stream: String,
-    /// The primary.
     pub primary: ClusterId,
     /// Where the standby was before; 0 for an empty one.
     pub from: RaftIndex,
@@ -29,45 +26,37 @@ pub struct Report {
     pub revision: Revision,
     /// Entries by kind.
     pub tallies: Vec<(&'static str, Tally)>,
-    /// Batches written.
     pub batches: u64,
     /// Entries on which members of the primary may have disagreed.
     pub disagreements: Vec<RaftIndex>,
-    /// Entries of which it is not known whether they were committed.
+    /// Entries that may not have been committed.
     pub undetermined: Vec<Tail>,
-    /// The entry that was not wanted any more, in words.
+    /// Describes the first entry beyond `--until-revision`.
     pub stopped_by: Option<String>,
-    /// How long it took.
     pub took: Duration,
 }
 
 /// The end of one member's log.
 #[derive(Clone, Debug)]
 pub struct Tail {
-    /// Whose log.
     pub member: MemberId,
-    /// True if it was applied, as somebody asked for it.
+    /// True if it was applied on request.
     pub is_taken: bool,
-    /// How many entries.
     pub count: u64,
-    /// The first of them.
+    /// At most `LISTED_MAX` entries.
     pub listed: Vec<Listed>,
 }
 
 /// An entry without its values.
 #[derive(Clone, Debug)]
 pub struct Listed {
-    /// Its index.
     pub index: RaftIndex,
-    /// Its term.
     pub term: Term,
-    /// Its kind.
     pub kind: &'static str,
     /// The keys that it may change.
     pub keys: Vec<KeyRange>,
 }
 
-/// As many entries of a tail are listed.
 const LISTED_MAX: usize = 1_000;
 
 impl Report {

@@ -16,16 +16,14 @@ use crate::snapshot::{self, Contents, DbFile};
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) recovery: Option<Recovery>,
-    /// A saved snapshot.
     pub(super) saved: Option<Saved>,
-    /// The primary's release, whatever the files say.
+    /// Overrides the release in the files.
     given_release: Option<Version>,
     tails: Vec<Undetermined>,
     /// The member whose tail is applied.
     taken: Option<MemberId>,
 }
 
-/// A saved snapshot that was read.
 #[derive(Debug)]
 pub(super) struct Saved {
     pub(super) path: PathBuf,
@@ -54,7 +52,7 @@ impl Source {
         Ok(source)
     }
 
-    /// The primary; `given` is what the command line says.
+    /// The primary's cluster id; `given` is from the command line.
     pub(super) fn cluster(&self, given: Option<ClusterId>) -> Result<ClusterId, Fatal> {
         match (self.recovery.as_ref().map(Recovery::cluster), given) {
             (Some(found), Some(given)) if found != given => Err(Fatal::new(
@@ -72,9 +70,6 @@ impl Source {
     }
 
     /// The entries that count after a checkpoint; none if the standby holds more.
-    ///
-    /// # Errors
-    /// If the checkpoint is of another history, or entries after it are missing.
     pub(super) fn entries(
         &self,
         checkpoint: &Checkpoint,
@@ -161,7 +156,7 @@ impl Source {
         Err(Fatal::new(Exit::ClusterMismatch, message))
     }
 
-    /// The entries that may have been committed, beyond what a standby holds.
+    /// The undetermined entries beyond the standby's checkpoint.
     pub(super) fn undetermined(&self, held: &Checkpoint) -> Result<Vec<Tail>, offline::Error> {
         let mut tails = Vec::new();
         for tail in &self.tails {
@@ -175,7 +170,7 @@ impl Source {
             let mut shown = Tail::new(tail.member, self.taken == Some(tail.member));
             for entry in recovery.tail(Undetermined { first, ..*tail })? {
                 let entry = entry?;
-                // One of an earlier term is not after what the standby holds.
+                // An entry of an earlier term cannot follow the checkpoint.
                 if entry.term >= held.term {
                     shown.push(|| Listed::of(&entry));
                 }
@@ -191,7 +186,7 @@ impl Source {
 impl Saved {
     fn read(path: &Path) -> Result<Self, Fatal> {
         let file = DbFile::open(path).map_err(|error| fatal(&error.into()))?;
-        // The structure first: it says what is missing of a file that is cut short.
+        // Check the structure first: its error for a truncated file is more useful.
         let contents = snapshot::read(&file).map_err(|error| unreadable(path, &error))?;
         snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;
         if contents.raft.index == RaftIndex(0) {
@@ -211,7 +206,6 @@ pub(super) fn unreadable(path: &Path, error: &snapshot::Error) -> Fatal {
     Fatal::new(Exit::Failed, text)
 }
 
-/// The end that files mean which cannot be used.
 pub(super) fn fatal(error: &offline::Error) -> Fatal {
     use offline::Error as E;
     let exit = match error {

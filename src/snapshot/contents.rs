@@ -1,4 +1,4 @@
-//! What a database holds, without values.
+//! The contents of a database, without values.
 
 use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};
@@ -7,29 +7,21 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::etcd::member::Member;
 use crate::pipeline::resolve::{AuthState, Position};
 
-/// All that a database says of a cluster at one log index.
+/// The state of a cluster at one log index.
 #[derive(Clone, Debug)]
 pub struct Contents {
-    /// The file's own facts.
     pub database: Meta,
-    /// Where in the log it stands.
     pub raft: Raft,
-    /// Of which cluster it is.
     pub cluster: Cluster,
-    /// The current revision of the keyspace.
     pub revision: Revision,
-    /// What was compacted.
     pub compaction: Compaction,
-    /// How many records the keyspace has: versions of keys, tombstones, and what a restored
-    /// snapshot was bumped with.
+    /// Records in the keyspace: versions of keys, tombstones, and revision bumps of a restore.
     pub records: u64,
-    /// The live keys.
     pub keys: LiveKeys,
     /// The leases, ascending by id.
     pub leases: Vec<Lease>,
     /// How many keys name a lease that does not exist. etcd takes them as not attached.
     pub orphans: u64,
-    /// Users and roles.
     pub auth: AuthState,
     /// The raised alarms, ascending: the member, and 1 no space, 2 corrupt.
     pub alarms: Vec<(MemberId, i32)>,
@@ -39,7 +31,7 @@ pub struct Contents {
     pub unknown_buckets: Vec<Box<[u8]>>,
 }
 
-/// Where in the primary's log a database stands.
+/// The position of a database in the primary's log.
 ///
 /// # Source
 /// etcd `server/storage/schema/cindex.go`, `confstate.go`.
@@ -54,14 +46,14 @@ pub struct Raft {
     pub conf_state: Option<ConfState>,
 }
 
-/// Of which cluster a database is, and what it says of its releases.
+/// The members and versions that a database records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// The members, ascending by id.
     pub members: Vec<Member>,
     /// Members that were removed, ascending.
     pub removed: Vec<MemberId>,
-    /// The release that all members have at least.
+    /// The cluster version: the lowest release among the members.
     pub version: Option<String>,
     /// The release whose format the database has; stored since 3.6.
     pub storage_version: Option<String>,
@@ -69,15 +61,11 @@ pub struct Cluster {
     pub downgrade: Option<Downgrade>,
 }
 
-/// What was compacted.
-///
-/// An entry that compacts takes effect when it is applied, and is stored as scheduled then. Records
-/// are deleted afterwards, and when that is done it is stored as finished.
+/// A compaction takes effect, and is stored as scheduled, when its entry is applied. It is stored
+/// as finished once its records are deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
-    /// The last one that was applied.
     pub scheduled: Option<Revision>,
-    /// The last one whose records are deleted.
     pub finished: Option<Revision>,
 }
 
@@ -100,7 +88,7 @@ impl Compaction {
 }
 
 impl Contents {
-    /// Where the resolver goes on.
+    /// The position from which the resolver continues.
     #[must_use]
     pub fn position(&self) -> Position {
         Position {

@@ -15,34 +15,25 @@ pub struct DbFile {
     size: u64,
 }
 
-/// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It cannot be opened.
     #[error("open {}", path.display())]
     Open {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
-    /// A folder or a device.
     #[error("{} is no file", .0.display())]
     NoFile(PathBuf),
-    /// An etcd has it open.
     #[error(
         "{} is in use by an etcd, and cannot be read while it is; use `etcdctl snapshot save`, or \
          stop that member",
         .0.display()
     )]
     InUse(PathBuf),
-    /// It cannot be found out whether an etcd has it open.
     #[error("lock {}, so that no etcd writes to it", path.display())]
     Lock {
-        /// The file.
         path: PathBuf,
-        /// Why not.
         #[source]
         source: io::Error,
     },
@@ -51,9 +42,6 @@ pub enum FileError {
 impl DbFile {
     /// Opens a file. One from a data directory is locked against an etcd that starts; a saved
     /// snapshot needs no lock.
-    ///
-    /// # Errors
-    /// If there is no such file, or an etcd uses it.
     pub fn open(path: &Path) -> Result<Self, FileError> {
         let failed = |source| FileError::Open {
             path: path.to_owned(),
@@ -80,10 +68,7 @@ impl DbFile {
         Self::of(file).map_err(failed)
     }
 
-    /// A file that only this process has, as it is now.
-    ///
-    /// # Errors
-    /// If its length cannot be read.
+    /// For a file that is private to this process, and so needs no lock.
     pub fn of(file: File) -> io::Result<Self> {
         let size = file.metadata()?.len();
         Ok(Self { file, size })

@@ -1,4 +1,4 @@
-//! Reads what each revision did, as far as it is not compacted. Pure over a [`PageSource`].
+//! Reads the changes of each uncompacted revision. Pure over a [`PageSource`].
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,14 @@ use super::error::Error;
 use super::store::{Flaw, Record, RecordKey};
 use crate::etcd::ids::{LeaseId, Revision};
 
-/// What one revision did to keys.
+/// The changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Made {
     pub revision: Revision,
-    /// Each key that it changed, with what it left there; None if it deleted the key.
+    /// The new version of each key; None for a deletion.
     pub keys: BTreeMap<Bytes, Option<Kept>>,
 }
 
-/// What a revision left under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
     pub created: Revision,
@@ -27,11 +26,8 @@ pub struct Kept {
     pub value: Bytes,
 }
 
-/// Hands each revision above `held` to `visit`, in order. They are all there if the database's
-/// compact revision is not higher.
-///
-/// # Errors
-/// The first thing that is not as etcd and bbolt write it.
+/// Visits each revision above `held`, in order. None is missing unless the database is compacted
+/// above `held`.
 pub fn revisions<S: PageSource>(
     source: S,
     held: Revision,
@@ -51,7 +47,7 @@ pub fn revisions<S: PageSource>(
             flaw,
         };
         let at = RecordKey::parse(element.key).map_err(flawed)?;
-        // What `snapshot restore --bump-revision` leaves changes no key.
+        // The record of `snapshot restore --bump-revision` changes no key.
         if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
             return Ok(());
         }

@@ -1,5 +1,4 @@
-//! Reads what a member of the primary has stored: its database, from a raft snapshot, a saved
-//! snapshot or a data directory.
+//! Reads a member's database, from a raft snapshot, a saved snapshot or a data directory.
 //!
 //! ```text
 //! file --bbolt--> elements of buckets --store--> records --keys--> live keys, without values

@@ -12,11 +12,8 @@ use crate::pipeline::resolve::AuthState;
 
 /// Reads everything but the values of keys, in one pass over the file.
 ///
-/// Bucket `key`, which is nearly all of a large file, is read from its begin to its end. See
-/// [`LiveKeys`] for the memory that keys take; the other buckets are small, and are kept whole.
-///
-/// # Errors
-/// The first thing that is not as etcd and bbolt write it.
+/// Bucket `key`, which is nearly all of a large file, is read sequentially. See [`LiveKeys`] for
+/// the memory that keys take; the other buckets are small, and are kept whole.
 pub fn read<S: PageSource>(source: S) -> Result<Contents, Error> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
@@ -58,10 +55,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, Error> {
     })
 }
 
-/// Reads only where in the primary's log a database stands.
-///
-/// # Errors
-/// As [`read`], of what is passed.
+/// Reads only the position in the primary's log.
 pub fn position<S: PageSource>(source: S) -> Result<Raft, Error> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
@@ -69,10 +63,7 @@ pub fn position<S: PageSource>(source: S) -> Result<Raft, Error> {
     Ok(raft)
 }
 
-/// Reads only of which cluster a database is, and what it says of releases.
-///
-/// # Errors
-/// As [`read`], of what is passed.
+/// Reads only the members and versions.
 pub fn cluster<S: PageSource>(source: S) -> Result<Cluster, Error> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
@@ -179,7 +170,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok(cluster)
     }
 
-    /// The leases, ascending: as their keys do, but for negative ids.
+    /// Ascending by id, which differs from key order for negative ids.
     fn leases(&mut self) -> Result<Vec<store::Lease>, Error> {
         let mut leases = Vec::new();
         self.each("lease", Order::Key, |element| {

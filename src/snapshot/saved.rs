@@ -1,7 +1,7 @@
 //! The hash at the end of a saved snapshot. Pure over a [`PageSource`].
 //!
-//! What `etcdctl snapshot save` writes is the database and a SHA-256 hash of it. What a member
-//! keeps in its data directory, and what it sends to another one, has no hash.
+//! `etcdctl snapshot save` appends a SHA-256 hash to the database. The file in a data directory,
+//! and the one sent between members, have none.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v3rpc/maintenance.go`, `etcdutl/snapshot/v3_snapshot.go`.
@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use super::bbolt::{self, PageSource};
 use super::error::Error;
 
-/// What a file is, as its length tells.
+/// The kind of a file, judged by its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// A database as it lies in a data directory, or a saved one whose hash was taken off.
@@ -21,10 +21,6 @@ pub enum Form {
 }
 
 impl Form {
-    /// The form of a file of this length.
-    ///
-    /// # Errors
-    /// If neither has such a length.
     pub fn of(size: u64) -> Result<Self, Error> {
         match size % PAGE_BYTES_UNIT {
             0 => Ok(Self::Plain),
@@ -33,7 +29,7 @@ impl Form {
         }
     }
 
-    /// How many of the file's bytes are the database and what may lie after it.
+    /// The length of the file without the hash.
     #[must_use]
     pub fn content_bytes(self, size: u64) -> u64 {
         match self {
@@ -44,9 +40,6 @@ impl Form {
 }
 
 /// Reads all of a saved snapshot and compares it with its hash; a plain database has none.
-///
-/// # Errors
-/// If the hash is another one, or the file cannot be read.
 pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<Form, Error> {
     let size = source.size();
     let form = Form::of(size)?;
@@ -62,10 +55,7 @@ pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<Form, Error> {
     Ok(form)
 }
 
-/// The hash of the first so many bytes: what follows a database in a saved snapshot.
-///
-/// # Errors
-/// If the file cannot be read.
+/// The hash of the first `bytes` bytes, as a saved snapshot stores it.
 pub fn hash<S: PageSource + ?Sized>(source: &S, bytes: u64) -> Result<[u8; 32], Error> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; BUFFER_BYTES];

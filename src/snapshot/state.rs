@@ -1,13 +1,12 @@
-//! A database as the state that the resolver goes on from. Pure.
+//! Converts a database to the resolver's state. Pure.
 
 use super::contents::Contents;
 use super::keys::LiveKey;
 use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState, Settings};
 
 impl Contents {
-    /// The primary's state as of the database's log index. `digest` gives the digest of a key's
-    /// value under the key in `settings`: from what the values read before gave, or from
-    /// [`super::digests`].
+    /// `digest` returns the digest of a key's value under the digest key in `settings`, for example
+    /// from [`super::digests`].
     #[must_use]
     pub fn primary_state(
         &self,

@@ -6,19 +6,14 @@ use super::bbolt::{self, PageSource};
 use super::keys::{LiveKeys, ValueAt};
 use crate::pipeline::resolve::{Digest, DigestKey};
 
-/// Reads one value.
-///
-/// # Errors
-/// If the source cannot be read there.
 pub fn value<S: PageSource + ?Sized>(source: &S, at: ValueAt) -> Result<Bytes, bbolt::Error> {
     let mut value = vec![0; as_size(at.bytes.into())];
     read_at(source, at.offset, &mut value)?;
     Ok(value.into())
 }
 
-/// Reads many values in the order in which they lie in the file, which is the quickest.
-///
-/// What lies close together is read at once, through a buffer of 1 MiB or of the longest value.
+/// Reads many values in file order, which is fastest. Nearby values are read together, through a
+/// buffer of 1 MiB or of the longest value.
 #[derive(Debug)]
 pub struct Values<'a, S: ?Sized, T> {
     source: &'a S,
@@ -29,7 +24,7 @@ pub struct Values<'a, S: ?Sized, T> {
 }
 
 impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
-    /// The values that are wanted, each with what it is to be told apart by.
+    /// Each wanted value has a tag, which is returned with it.
     #[must_use]
     pub fn new(source: &'a S, mut wanted: Vec<(ValueAt, T)>) -> Self {
         wanted.sort_unstable_by_key(|(at, _)| *at);
@@ -48,10 +43,6 @@ impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
         self.wanted.len() - self.next
     }
 
-    /// The next value; None after the last.
-    ///
-    /// # Errors
-    /// If the source cannot be read there.
     pub fn next_value(&mut self) -> Result<Option<(T, &[u8])>, bbolt::Error> {
         let Some(&(at, name)) = self.wanted.get(self.next) else {
             return Ok(None);
@@ -89,9 +80,6 @@ impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
 }
 
 /// The digests of the values of all keys, in the order of the keys.
-///
-/// # Errors
-/// If the source cannot be read.
 pub fn digests<S: PageSource + ?Sized>(
     source: &S,
     keys: &LiveKeys,
@@ -133,5 +121,5 @@ fn as_size(bytes: u64) -> usize {
 }
 
 const RUN_BYTES_MAX: u64 = 1 << 20;
-/// Reading on costs less than a second read.
+/// Reading across a gap this small is cheaper than a second read.
 const GAP_BYTES_MAX: u64 = 64 << 10;

@@ -1,4 +1,4 @@
-//! What a certificate says, as far as it decides whether somebody accepts it. Pure.
+//! The fields of a certificate that decide whether it is accepted. Pure.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,7 +11,6 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Name;
 
-/// A certificate, read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Certificate {
     pub(super) common_name: Option<String>,
@@ -25,7 +24,6 @@ pub(super) struct Certificate {
     pub(super) hosts: Vec<Host>,
 }
 
-/// A host as certificates name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Host {
     Name(String),
@@ -40,7 +38,7 @@ pub enum Role {
 }
 
 impl Certificate {
-    /// Reads one certificate; none if it is malformed.
+    /// None if it is malformed.
     pub(super) fn read(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         Self::of(&certificate)
@@ -82,7 +80,7 @@ impl Certificate {
             })
     }
 
-    /// When to warn of its end: a tenth of its lifetime before, and two weeks at most.
+    /// Expiry warnings start a tenth of the lifetime ahead, two weeks at most.
     pub(super) fn warn_from(&self) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.not_before);
         let ahead = (lifetime.unwrap_or_default() / 10).min(WARN_AHEAD_MAX);

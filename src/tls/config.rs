@@ -1,5 +1,5 @@
-//! What one handshake is made with. Nothing is resumed, as that would go on with old certificates.
-//! Pure.
+//! The rustls configuration of one handshake. Sessions are never resumed, as they would keep old
+//! certificates in use. Pure.
 
 use std::sync::Arc;
 

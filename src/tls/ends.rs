@@ -1,4 +1,4 @@
-//! Finds out why two ends do not get together, as far as one of them can tell. IO.
+//! Diagnoses a failed connection. IO.
 //!
 //! # Source
 //! etcd `client/pkg/transport/listener_tls.go` checkCertSAN: a member finishes the handshake and
@@ -29,15 +29,15 @@ use super::verifier::Verifier;
 #[derive(Debug)]
 pub(super) struct Ends {
     pub(super) who: String,
-    /// What we present and accept; none without TLS.
+    /// None without TLS.
     ours: Option<(Arc<Settings>, Arc<Material>)>,
-    /// The host that a server must be.
+    /// The name that the server's certificate must have.
     host: Option<ServerName<'static>>,
     local: Option<IpAddr>,
     remote: Option<SocketAddr>,
 }
 
-/// How long it may take to find out.
+/// Time limit for a diagnosis.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Ends {
@@ -56,8 +56,7 @@ impl Ends {
         }
     }
 
-    /// Reads the error of a handshake in which we had this role, and `found` a fault in the
-    /// certificate of the other end.
+    /// Explains a failed handshake. `role` is ours; `found` is the fault in their certificate.
     pub(super) fn explain(&self, error: io::Error, found: Option<Fault>, role: Role) -> Error {
         let who = self.who.clone();
         if let Some(fault) = found {
@@ -82,7 +81,7 @@ impl Ends {
         Error::Other { who, why }
     }
 
-    /// The other end does not like our certificate, and says little about it.
+    /// The other end refused our certificate, and its alert gives little detail.
     fn refused(&self, alert: AlertDescription, role: Role) -> Error {
         let who = self.who.clone();
         let Some((settings, material)) = &self.ours else {
@@ -116,8 +115,7 @@ impl Ends {
         explained
     }
 
-    /// A server closed the connection before it answered anything, with this error or none;
-    /// `is_grpc`: it was to speak gRPC.
+    /// A server closed the connection before its first response.
     pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> Error {
         if let Some(error) = error {
             let explained = self.explain(error, None, Role::Client);
@@ -138,7 +136,7 @@ impl Ends {
             if speaks_tls(remote).await {
                 return Some(Error::TlsServer { who });
             }
-            // It said so, but that gets lost if more is sent to it meanwhile.
+            // Its HTTP/1 response is lost if we keep sending, so ask again.
             let is_peer_port = is_grpc && speaks_only_http1(remote).await;
             return is_peer_port.then_some(Error::PeerPort { who });
         };
@@ -157,8 +155,8 @@ impl Ends {
         })
     }
 
-    /// The server says what it does not like right after the handshake, but that gets lost if
-    /// something is sent to it meanwhile. So we ask again, and only listen.
+    /// The server sends its alert right after the handshake, but the alert is lost if we are
+    /// sending. So connect again and only listen.
     async fn refused_again(&self, settings: &Settings, material: &Arc<Material>) -> Option<Error> {
         let verifier = Arc::new(Verifier::new(Arc::clone(material)));
         let config = client(settings.min_version, material, verifier, None).ok()?;

@@ -1,4 +1,4 @@
-//! Why two ends do not get together. Pure.
+//! Why a connection failed. Pure.
 
 use std::io;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use rustls::AlertDescription;
 
 use super::fault::Fault;
 
-/// Why there is no connection. `who` is the other end, as host and port or as address.
+/// `who` is the other end, as host and port or as address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot resolve {host}: {why}")]
@@ -44,7 +44,7 @@ pub enum Error {
     TlsServer { who: String },
     #[error("{who} speaks TLS, and this port plain HTTP: use http:// in the URL of this port")]
     TlsClient { who: String },
-    /// Members tell nobody that they found a serial number in their list.
+    /// Members send no alert for a revoked certificate.
     #[error(
         "{who} hung up when it had seen {name}: look for its serial number, {serial}, in the \
          revocation list there"

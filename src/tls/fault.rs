@@ -1,4 +1,4 @@
-//! What is wrong with a certificate, in words. Pure.
+//! The faults of a certificate, and their messages. Pure.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -123,7 +123,6 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// A point in time as it is written everywhere: UTC, whole seconds.
 pub(super) fn shown(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -1,5 +1,4 @@
-//! Reads the files of a link: our certificate with its key, the CAs that are trusted, and what is
-//! revoked. IO.
+//! Reads the files of a link: our certificate and key, the CAs and the revocation list. IO.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,7 +16,6 @@ use super::link::{Link, Pair, Settings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
 
-/// Why the files of a link cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("read {option} {}: {source}", shown(path))]
@@ -36,12 +34,12 @@ pub enum Error {
     Generate { link: Link, why: String },
 }
 
-/// What the files of a link hold at one moment.
+/// The parsed files of a link.
 #[derive(Debug, Default)]
 pub(super) struct Material {
     pub(super) own: Option<Own>,
     pub(super) trust: Option<Trust>,
-    /// What must not expire, each with its name in messages.
+    /// Certificates to watch for expiry, each with its name in messages.
     pub(super) dated: Vec<(String, Certificate)>,
 }
 
@@ -54,7 +52,7 @@ pub(super) struct Own {
     pub(super) key: Arc<CertifiedKey>,
 }
 
-/// No certificate needs more, and none is read of what grows without end.
+/// More than any certificate needs; guards against endless files.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Material {
@@ -73,7 +71,7 @@ impl Material {
             (Some(path), Some(bytes)) => {
                 let option = settings.link.options().trusted_ca;
                 let roots = certificates(option, path, bytes)?;
-                // Old ones may stay in the file as long as they like.
+                // Only the CA that expires last matters: old ones may stay in the file.
                 let name = format!("the CA in {}", path.display());
                 let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
                 dated.extend(last);
@@ -85,7 +83,6 @@ impl Material {
     }
 }
 
-/// The bytes of all files.
 pub(super) struct Files {
     cert: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
@@ -135,8 +132,8 @@ fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// A path as messages show it. One that does not exist may be the content of a file: of a key, that
-/// begins neither with a slash nor with a dot.
+/// A path for messages. A path that does not exist and starts with neither a slash nor a dot is
+/// hidden: it may be the content of a key file.
 pub fn shown(path: &Path) -> String {
     let text = path.display().to_string();
     if path.exists() || text.starts_with(['/', '.']) && !text.contains('\n') {
@@ -145,7 +142,7 @@ pub fn shown(path: &Path) -> String {
     "(a path is expected; what is given is not shown, as it may be secret)".to_owned()
 }
 
-/// `why` holds no word of the file: a key may stand in any of them.
+/// `why` must not quote the file, which may contain a key.
 fn content(option: &'static str, path: &Path, why: impl Into<String>) -> Error {
     Error::Content {
         option,
@@ -154,7 +151,7 @@ fn content(option: &'static str, path: &Path, why: impl Into<String>) -> Error {
     }
 }
 
-/// What is wrong with a file in PEM. The library would quote it.
+/// The library's own messages quote the file.
 fn malformed(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a line that begins with -----END is missing",
@@ -201,7 +198,7 @@ fn named<'a>(
 }
 
 impl Own {
-    /// One that nobody can verify, for those who do not try.
+    /// A self-signed certificate, for peers that do not verify it.
     pub(super) fn generate(link: Link) -> Result<Self, Error> {
         let failed = |why: String| Error::Generate { link, why };
         let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);

@@ -1,7 +1,4 @@
 //! Turns a TCP connection into a TLS one, in either direction. IO.
-//!
-//! Each handshake begins anew with the certificates that are valid then: nothing is resumed, as
-//! that would go on with old ones.
 
 use std::sync::Arc;
 
@@ -17,10 +14,7 @@ use super::store::Tls;
 use super::verifier::Verifier;
 
 impl Tls {
-    /// Speaks TLS over a connection to `host`. `protocol`: to be agreed on, if any.
-    ///
-    /// # Errors
-    /// [`Error`]. A server may refuse our certificate later, instead of its first answer.
+    /// `protocol` is for ALPN. The server may still refuse our certificate at the first read.
     pub(super) async fn connect(
         &self,
         tcp: TcpStream,
@@ -51,10 +45,6 @@ impl Tls {
         }
     }
 
-    /// Speaks TLS over a connection that `who` opened.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub(super) async fn accept(
         &self,
         tcp: TcpStream,

@@ -14,7 +14,6 @@ use x509_parser::prelude::FromDer as _;
 
 use super::provider;
 
-/// Why a key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("it is not an RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key")]

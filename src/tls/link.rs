@@ -1,8 +1,7 @@
-//! The links that can be protected, and what is set for each. Pure.
+//! The links that can use TLS, and their settings. Pure.
 
 use std::path::PathBuf;
 
-/// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
     /// Between the primary's members and us, in both directions.
@@ -21,7 +20,6 @@ pub struct Options {
     pub cert: &'static str,
     pub key: &'static str,
     pub trusted_ca: &'static str,
-    /// Gives up knowing who is at the other end.
     pub skip_verify: &'static str,
 }
 
@@ -67,16 +65,13 @@ impl Link {
     }
 }
 
-/// How a link is protected.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub link: Link,
     /// Our certificate and its key, which may be one file.
     pub pair: Option<Pair>,
-    /// The CAs that sign certificates of the other end. Without them a client is not asked for a
-    /// certificate, and a server is believed whatever it presents.
+    /// Without CAs, clients are not asked for a certificate, and servers are not verified.
     pub trusted_ca: Option<PathBuf>,
-    /// Certificates that are revoked.
     pub revoked: Option<PathBuf>,
     /// If not empty, only certificates with one of these common names are accepted.
     pub allowed_names: Vec<String>,
@@ -89,14 +84,13 @@ pub struct Settings {
     pub min_version: MinVersion,
 }
 
-/// Files of a certificate, with those of its signers after it, and of its private key.
+/// `cert` holds the certificate followed by its chain.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: PathBuf,
     pub key: PathBuf,
 }
 
-/// The oldest version of TLS that is spoken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MinVersion {
     #[default]
@@ -105,7 +99,6 @@ pub enum MinVersion {
 }
 
 impl Settings {
-    /// Nothing but the link.
     #[must_use]
     pub fn new(link: Link) -> Self {
         Self {
@@ -121,7 +114,6 @@ impl Settings {
         }
     }
 
-    /// True if there is no file to read.
     #[must_use]
     pub fn has_no_files(&self) -> bool {
         self.pair.is_none() && self.trusted_ca.is_none()

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and what we show of ourselves.
+//! Connections with and without TLS, and HTTP/1 over them.
 //!
 //! ```text
 //! files --> Material (our certificate, whom we trust) --> one handshake --> Stream
@@ -6,8 +6,7 @@
 //!   +-- read again when they change (Tls)                      +--> Error: what is wrong, in words
 //! ```
 //!
-//! Deliberately absent: resumed sessions, and certificates of the system (whom to trust is always
-//! said).
+//! Deliberately absent: session resumption, and the system's CAs (trust is always explicit).
 
 mod certificate;
 mod config;

@@ -1,4 +1,4 @@
-//! Looks at our own certificate as the other ends will, before they do. IO only for names of hosts.
+//! Checks our own certificate the way the other ends will. The only IO is DNS.
 //!
 //! # Source
 //! etcd `client/pkg/transport/listener_tls.go` checkCertSAN.
@@ -17,8 +17,7 @@ use super::store::Tls;
 use super::trust::Presenter;
 
 impl Tls {
-    /// What others will find wrong with our certificate: as a client's, if we connect from
-    /// `seen_at`, and as a server's under our own URL.
+    /// Checks our certificate as that of a client at `seen_at`, and of a server at our own URL.
     pub async fn check_ours(&self, seen_at: Option<IpAddr>) -> Option<String> {
         let material = self.current().await;
         let own = material.own.as_ref()?;
@@ -35,7 +34,7 @@ impl Tls {
 }
 
 impl Material {
-    /// The same but for the address. The other ends may have other CAs than we.
+    /// Ignores faults of the CA: the other ends may trust other CAs than we do.
     pub(super) fn check_ours(
         &self,
         settings: &Settings,

@@ -1,4 +1,4 @@
-//! Serves HTTP on a port, within limits: whoever can reach it must not be able to exhaust it. IO.
+//! Serves HTTP on a port, with limits so that no client can exhaust it. IO.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -29,28 +29,27 @@ const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 
 const HEADERS_MAX: usize = 64;
 
-/// How long the last answers may take to go out when everything ends. An acknowledgement lost
-/// there can cost a snapshot: the leader resumes at the last one it got.
+/// Time to flush answers at shutdown. A lost acknowledgement can cost a snapshot, since the leader
+/// resumes at the last one it got.
 const FLUSH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Wait after an accept that failed, which happens when files run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How many addresses there may be of which we remember why they were refused.
+/// Maximum addresses whose last error is remembered.
 const REFUSALS_MAX: usize = 256;
 
-/// A port that is listened on, and its connections.
 #[derive(Debug)]
 pub struct Port {
     listener: TcpListener,
     /// The option that names the address.
     name: &'static str,
     tls: Option<Tls>,
-    /// At a time, half of them from one address.
+    /// One address may use half of them.
     connections_max: usize,
     open: Mutex<HashMap<IpAddr, usize>>,
     refused: AtomicU64,
-    /// What was wrong with the last connection from each address, so that it is said once.
+    /// The last error of each address, so that it is logged once.
     refusals: Mutex<HashMap<IpAddr, String>>,
 }
 
@@ -79,13 +78,13 @@ impl Port {
         lock(&self.open).values().sum()
     }
 
-    /// How many connections were closed at once, for there were too many.
+    /// Connections closed because of the limit.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// What was wrong with connections that came to nothing, one for each address.
+    /// The last connection error of each address.
     #[must_use]
     pub fn refusals(&self) -> Vec<String> {
         lock(&self.refusals).values().cloned().collect()
@@ -132,7 +131,7 @@ impl Port {
         }
     }
 
-    /// Tells the log why a connection came to nothing, unless it knows.
+    /// Logs a connection error unless it is a repeat.
     fn refuse(&self, address: IpAddr, why: String) {
         let mut refusals = lock(&self.refusals);
         if refusals.len() >= REFUSALS_MAX {
@@ -145,7 +144,7 @@ impl Port {
     }
 }
 
-/// One of the connections there may be.
+/// Counts against the connection limit until dropped.
 struct Place {
     port: Arc<Port>,
     address: IpAddr,
@@ -188,7 +187,7 @@ impl Place {
             .max_headers(HEADERS_MAX)
             .serve_connection(TokioIo::new(stream), service);
         tokio::pin!(connection);
-        // How a connection ends matters to nobody here: what was lost shows in the counters.
+        // The result can be ignored: lost messages show in the counters.
         tokio::select! {
             () = ended.cancelled() => {
                 let _ = timeout(FLUSH_TIME_MAX, connection).await;
@@ -210,7 +209,7 @@ impl Drop for Place {
     }
 }
 
-/// A panic elsewhere does not make what is inside any worse.
+/// Ignores poisoning: the guarded values stay consistent after a panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Finds out which language a server speaks. IO.
+//! Detects which protocol a server speaks. IO.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use super::files::Material;
 use super::link::MinVersion;
 use super::verifier::Verifier;
 
-/// The first byte of a greeting with TLS, and of the answer to one.
+/// The first byte of a TLS ClientHello or ServerHello.
 pub(super) const HANDSHAKE: u8 = 0x16;
-/// The first byte of a refusal with TLS.
+/// The first byte of a TLS alert.
 pub(super) const ALERT: u8 = 0x15;
 
 pub(super) async fn speaks_tls(server: SocketAddr) -> bool {
@@ -29,7 +29,7 @@ pub(super) async fn speaks_http(server: SocketAddr) -> bool {
     ask(server, b"GET /version HTTP/1.0\r\n\r\n").await == Some(b'H')
 }
 
-/// True if it takes the beginning of HTTP/2 for a request of HTTP/1, as peer ports do.
+/// True if it answers the HTTP/2 preface in HTTP/1, as peer ports do.
 pub(super) async fn speaks_only_http1(server: SocketAddr) -> bool {
     ask(server, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await == Some(b'H')
 }

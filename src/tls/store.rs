@@ -15,7 +15,7 @@ use super::fault::{Fault, shown};
 use super::files::{Error, Files, Material, Own};
 use super::link::{Link, Settings};
 
-/// What protects a link. Clones share it.
+/// The certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub(super) settings: Arc<Settings>,
@@ -31,7 +31,6 @@ struct State {
     unusable: Option<(String, Instant)>,
 }
 
-/// What there is to know of a link's certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     pub link: Link,
@@ -42,7 +41,7 @@ pub struct View {
     pub alarm: Option<Alarm>,
 }
 
-/// Something that a person must do about certificates.
+/// A certificate problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
     /// True if new connections fail already.
@@ -50,18 +49,15 @@ pub struct Alarm {
     pub text: String,
 }
 
-/// Files are not read more often.
+/// Minimum time between reads of the files.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two looks at files that no handshake asks for.
+/// How often the files are checked without handshakes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
-/// Two files are replaced one after the other, and between that they do not fit together.
+/// Certificate and key are replaced one after the other, and briefly do not match.
 const REPLACING: Duration = Duration::from_secs(3);
 
 impl Tls {
     /// Reads the files of a link for the first time. Certificates may have expired.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub fn load(settings: Settings) -> Result<Self, Error> {
         let files = Files::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
@@ -81,16 +77,15 @@ impl Tls {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Whoever held it only assigned fields.
+        // Holders only assign fields, so poisoning is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is valid now.
     pub(super) async fn current(&self) -> Arc<Material> {
         let is_due = self.state().read_at.elapsed() >= READ_INTERVAL;
         if is_due && !self.settings.has_no_files() {
             let this = self.clone();
-            // A panic there leaves what there is.
+            // After a panic the old certificates stay in use.
             let _ = tokio::task::spawn_blocking(move || this.read_again()).await;
         }
         Arc::clone(&self.state().material)
@@ -130,7 +125,7 @@ impl Tls {
         own.certificate.common_name.clone()
     }
 
-    /// Keeps an eye on the certificates, also while nobody connects, and tells the log. Endless.
+    /// Reloads the certificates and logs alarms, even without connections. Never returns.
     pub async fn watch(self) {
         let link = self.settings.link.name();
         let mut told = None;
@@ -152,7 +147,6 @@ impl Tls {
         }
     }
 
-    /// What there is to know at `now`.
     #[must_use]
     pub fn view(&self, now: SystemTime) -> View {
         let state = self.state();
@@ -172,7 +166,6 @@ impl Tls {
 }
 
 impl Material {
-    /// When the first of the certificates expires.
     fn expires(&self) -> Option<SystemTime> {
         let dated = self.dated.iter();
         dated.map(|(_, certificate)| certificate.not_after).min()

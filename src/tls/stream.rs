@@ -1,4 +1,4 @@
-//! A connection with or without TLS, which knows why it broke before anything was heard. IO.
+//! A connection with or without TLS that diagnoses a failure before the first response. IO.
 
 use std::fmt;
 use std::io;
@@ -26,8 +26,7 @@ pub struct Stream {
     grpc_server: Option<String>,
 }
 
-/// Why a server did not take a connection, once it is known. For those who hear only that the
-/// connection is gone.
+/// Why the server refused a connection, for callers whose library only reports it as closed.
 pub type Refusal = Arc<OnceLock<String>>;
 
 #[derive(Debug)]
@@ -36,8 +35,7 @@ enum Inner {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// What is known of a connection that we opened. A server that does not like us says so, if at all,
-/// in place of its first answer.
+/// The start of an outgoing connection. A refusal arrives in place of the first response.
 enum Beginning {
     Over,
     Waiting(Box<Ends>),
@@ -45,10 +43,7 @@ enum Beginning {
 }
 
 impl Stream {
-    /// Connects to a server. `protocol`: to be agreed on with TLS, if any.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// `protocol` is for ALPN.
     pub async fn connect(
         target: &Target,
         tls: Option<&Tls>,
@@ -88,16 +83,12 @@ impl Stream {
         })
     }
 
-    /// Where it will stand why the server did not take this connection.
     #[must_use]
     pub fn refusal(&self) -> Refusal {
         Arc::clone(&self.refusal)
     }
 
-    /// Takes a connection that `who` opened; none if nothing came over it.
-    ///
-    /// # Errors
-    /// [`Error`].
+    /// None if the client closed the connection without sending anything.
     pub async fn accept(
         tcp: TcpStream,
         who: &str,
@@ -129,8 +120,8 @@ impl Stream {
     }
 }
 
-/// How long the other end may leave what we send unacknowledged. The system's own limit is a
-/// quarter of an hour, and a firewall that forgot a connection drops its packets without a word.
+/// `TCP_USER_TIMEOUT`. The system default is about 15 minutes, and a firewall that has forgotten a
+/// connection drops its packets silently.
 const UNACKNOWLEDGED_MAX_MS: u32 = 20_000;
 
 fn set_up(tcp: &TcpStream) -> io::Result<()> {
@@ -179,7 +170,7 @@ impl Stream {
         };
         let error = ready!(asking.as_mut().poll(cx));
         self.beginning = Beginning::Over;
-        // Nobody else sets it.
+        // The first reason wins.
         let _ = self.refusal.set(error.to_string());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionRefused, error)))
     }
@@ -207,7 +198,7 @@ impl AsyncRead for Stream {
         if buf.filled().get(before) == Some(&b'H')
             && let Some(who) = this.grpc_server.take()
         {
-            // The answer of HTTP/1, which members speak among each other.
+            // An HTTP/1 response, as peer ports send.
             let _known = this.refusal.set(Error::PeerPort { who }.to_string());
         }
         let is_alert = |byte| byte == ALERT && matches!(this.inner, Inner::Plain(_));

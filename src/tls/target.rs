@@ -11,7 +11,6 @@ pub struct Target {
     authority: String,
 }
 
-/// Why a URL cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     #[error("this is no URL with a host, such as https://10.0.0.1:2380")]
@@ -20,7 +19,7 @@ pub enum UrlError {
     Port,
     #[error("URLs that begin with {0}:// are not supported: use https or http")]
     Scheme(String),
-    /// It is not repeated, as a password may stand in it.
+    /// Does not quote the URL, which may contain a password.
     #[error(
         "there is a user or a password in this URL, which etcd ignores: leave it out; a name and a \
          password are given by --standby-user and --standby-password-file, or by --primary-user and \
@@ -30,10 +29,6 @@ pub enum UrlError {
 }
 
 impl Target {
-    /// Reads a URL.
-    ///
-    /// # Errors
-    /// [`UrlError`].
     pub fn parse(url: &str) -> Result<Self, UrlError> {
         // A password may hold a slash, so it is looked for everywhere.
         if url.contains('@') {
@@ -65,7 +60,7 @@ impl Target {
         })
     }
 
-    /// Host and port as they stand in the URL.
+    /// Host and port as written in the URL.
     #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority

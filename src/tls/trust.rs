@@ -3,7 +3,7 @@
 //!
 //! # Source
 //! etcd `client/pkg/transport/listener.go` baseConfig, for the allowed names and hosts;
-//! `listener_tls.go` checkCRL: a serial number in the list is enough, whoever signed it.
+//! `listener_tls.go` checkCRL: a listed serial number is revoked regardless of its issuer.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -14,7 +14,6 @@ use super::certificate::{Certificate, Role};
 use super::fault::Fault;
 use super::x509::{self, Parsed, Rules};
 
-/// Whose certificates are accepted.
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Vec<CertificateDer<'static>>,
@@ -25,7 +24,6 @@ pub(super) struct Trust {
     pub(super) allowed_hosts: Vec<String>,
 }
 
-/// Who presents a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Presenter<'a> {
     Client,

@@ -1,5 +1,5 @@
-//! Puts [`Trust`] into one handshake, and keeps what it found wrong there: the library passes on
-//! only the kind of error. Pure but for the clock.
+//! Applies [`Trust`] to one handshake, and keeps the fault, because rustls reports only its kind.
+//! Pure but for the clock.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
@@ -24,13 +24,12 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Believes anybody if `material` has no CAs.
+    /// Accepts every certificate if `material` has no CAs.
     pub(super) fn new(material: Arc<Material>) -> Self {
         let found = Mutex::default();
         Self { material, found }
     }
 
-    /// What was wrong with the certificate of the other end.
     pub(super) fn found(&self) -> Option<Fault> {
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         found.take()
@@ -78,7 +77,7 @@ impl Verifier {
     }
 }
 
-/// What tells the other end, by the alert that goes with it.
+/// Selects the alert that the other end receives.
 fn told(fault: &Fault) -> CertificateError {
     match fault {
         Fault::Expired { .. } => CertificateError::Expired,

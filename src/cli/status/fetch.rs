@@ -1,4 +1,4 @@
-//! Asks a running process. IO.
+//! Fetches the status page of a running process. IO.
 
 use std::time::Duration;
 
@@ -12,12 +12,10 @@ use crate::exit::{Exit, Fatal};
 use crate::status::Page;
 use crate::tls::{Link, Pair, Settings, Stream, Target, Tls};
 
-/// How long the process may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// What it answers, as it is and read.
+/// Returns the page both raw and parsed.
 pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), Fatal> {
     let failed = |why: String| {
         let message = format!(

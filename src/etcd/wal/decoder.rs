@@ -15,7 +15,6 @@ use super::record::{CRC, Record, envelope};
 /// etcd `server/etcdserver/api/rafthttp/message.go`, `readBytesLimit`.
 pub(super) const RECORD_BYTES_MAX: u64 = 512 << 20;
 
-/// The records of one file.
 #[derive(Debug)]
 pub(super) struct Decoder<R> {
     pub(super) segment: Segment<R>,
@@ -25,7 +24,6 @@ pub(super) struct Decoder<R> {
     pub(super) chain: u32,
 }
 
-/// What comes next in a file.
 #[derive(Debug)]
 pub(super) enum Step {
     Record(Record),
@@ -33,7 +31,6 @@ pub(super) enum Step {
     Eof,
     /// A length of zero: nothing was written from here on, or so it looks.
     Zero,
-    /// A record that cannot be used.
     Flaw(Flaw),
 }
 
@@ -41,7 +38,7 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct Flaw {
     pub(super) problem: Problem,
-    /// True if a write that was interrupted leaves this behind.
+    /// True if an interrupted write can explain it.
     pub(super) torn: bool,
     /// The checksum that the record names, if that much can be read.
     pub(super) stated: Option<u32>,
@@ -66,7 +63,7 @@ impl Flaw {
 }
 
 impl<R: Read> Decoder<R> {
-    /// Begins a file, after records with this checksum; 0 for none that are known.
+    /// `chain` is the checksum of the preceding records, or 0 if unknown.
     pub(super) fn new(segment: Segment<R>, chain: u32) -> Self {
         Self {
             segment,
@@ -75,10 +72,7 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// The next record. Remainder anything else than a record nothing may be asked for any more.
-    ///
-    /// # Errors
-    /// Those of the reader.
+    /// Only a [`Step::Record`] guarantees that the decoder stands at the next frame.
     pub(super) fn next(&mut self) -> io::Result<Step> {
         let left = self.segment.length.saturating_sub(self.offset);
         let head = read_up_to(&mut self.segment.reader, LENGTH_BYTES.min(left))?;

@@ -40,9 +40,6 @@ const BUFFER_BYTES: usize = 1 << 18;
 
 /// Finds the log in a folder: it is a member's data directory, the `member` folder in it, or the
 /// folder with the WAL files itself. The captured log of an older release is a file.
-///
-/// # Errors
-/// [`Error::NoFiles`].
 pub fn locate(path: &Path) -> Result<Directory, Error> {
     let candidates = [path.join("member/wal"), path.join("wal"), path.to_owned()];
     let found = candidates
@@ -80,9 +77,6 @@ impl Directory {
     }
 
     /// The same folder with its last file only.
-    ///
-    /// # Errors
-    /// [`Error::Io`].
     pub fn last_file(mut self) -> Result<Self, Error> {
         let sequences = self.names()?.into_iter().map(|name| name.sequence);
         self.first_sequence = sequences.max().unwrap_or(0);
@@ -123,7 +117,7 @@ impl Segments for Directory {
         if is_former(&self.path) {
             let (file, _) = open(&self.path)?;
             return Ok(Segment {
-                // It has another one as a WAL file, and tells its end itself.
+                // The converted length is unknown, so the reader signals the end.
                 length: u64::MAX,
                 reader: Reader::Former(Former::new(file)),
             });

@@ -18,9 +18,8 @@ pub struct Entries<'a, S: Segments> {
     segments: &'a S,
     /// Files that are still to be read.
     files: VecDeque<SegmentName>,
-    /// What is still to be found.
+    /// Entries that are still to be read.
     runs: VecDeque<Run>,
-    /// The file that is being read.
     decoder: Option<(SegmentName, Decoder<S::Reader>)>,
     /// Number of the next entry record.
     ordinal: u64,
@@ -29,9 +28,6 @@ pub struct Entries<'a, S: Segments> {
 
 impl<S: Segments> Wal<S> {
     /// Streams the entries `first ..= last`; none if `first` is after `last`.
-    ///
-    /// # Errors
-    /// [`Error::NotHeld`].
     pub fn entries(&self, first: RaftIndex, last: RaftIndex) -> Result<Entries<'_, S>, Error> {
         let held = (self.first(), self.last().unwrap_or_default().0);
         if first <= last && (first < held.0 || last > held.1) {

@@ -72,7 +72,7 @@ pub struct Former<R> {
     writer: Option<Writer>,
     converted: io::Cursor<Vec<u8>>,
     has_ended: bool,
-    /// True if it ends in a write that was interrupted.
+    /// True if the file ends in a torn write.
     is_cut: bool,
 }
 
@@ -90,7 +90,6 @@ impl<R: Read> Former<R> {
         }
     }
 
-    /// Converts the next frame.
     fn convert(&mut self) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
         let Some(mut writer) = self.writer.take() else {
@@ -101,7 +100,7 @@ impl<R: Read> Former<R> {
             Some(payload) => self.entry(payload, &mut writer, &mut out)?,
             None => {
                 self.has_ended = true;
-                // A byte of a length: the WAL file ends like that, too.
+                // Emit a partial length field, so that the converted file is torn too.
                 out.extend(self.is_cut.then_some(0));
             }
         }
@@ -170,7 +169,7 @@ impl<R: Read> Former<R> {
         Version::parse(text).ok_or_else(unknown).map(Some)
     }
 
-    /// The payload of the next frame; none at the end, be it in a write that was interrupted.
+    /// None at the end of the file, or at a torn write.
     fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let head = read_up_to(&mut self.input, HEAD_BYTES)?;
         let Some((length, check)) = split_head(&head) else {
@@ -245,7 +244,6 @@ impl<R: Read> Read for Former<R> {
     }
 }
 
-/// The check of a length.
 fn check_of(length: [u8; 4]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&MAGIC), &length)
 }

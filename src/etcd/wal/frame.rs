@@ -1,18 +1,16 @@
 //! The length field in front of each record, and the marks of a torn write. Pure.
 
-/// Bytes of the length field.
 pub(super) const LENGTH_BYTES: u64 = 8;
 /// Frames begin at multiples of this, so that no length field lies across two sectors.
 pub(super) const ALIGNMENT: u64 = 8;
 /// The smallest unit that a disk writes as a whole.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
-/// What a length field says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Length {
     /// Nothing was written here.
     End,
-    /// A record of so many bytes, with so many after it that count for nothing.
+    /// Lengths in bytes.
     Frame { record: u64, padding: u64 },
     /// No etcd writes this.
     Invalid,
@@ -39,8 +37,8 @@ impl Length {
     }
 }
 
-/// True if one of the sectors that `data` lies on has none of it: `data` begins at `offset` of the
-/// file, and a file is zero where nothing was written.
+/// True if the part of `data` on any one sector is all zero, which marks an unwritten sector.
+/// `data` starts at `offset` in the file.
 pub(super) fn lacks_a_sector(data: &[u8], offset: u64) -> bool {
     let mut rest = data;
     let sector = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);

@@ -4,16 +4,14 @@ use super::error::Problem;
 use super::record::Snapshot;
 use crate::etcd::ids::{RaftIndex, Term};
 
-/// Entries that are not in these files: a snapshot that was received took their place.
+/// Entries that are missing because a received snapshot replaced them; both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The first that is missing.
     pub first: RaftIndex,
-    /// The last that is missing.
     pub last: RaftIndex,
 }
 
-/// Entries that lie one after the other in the files and in the log.
+/// Entries that are consecutive both in the files and in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     /// Number of the first one among all entry records, from 0.
@@ -37,13 +35,13 @@ impl Run {
     }
 }
 
-/// More runs than this are no log: each means that a leader's entries were thrown away.
+/// A sanity limit: each run means that a leader's entries were overwritten.
 const RUNS_MAX: usize = 1 << 16;
 
-/// More changes of the term than this are no log: each is an election.
+/// A sanity limit: each term is an election.
 const TERMS_MAX: usize = 1 << 20;
 
-/// The log, as records tell it one by one.
+/// The shape of the log, built record by record.
 #[derive(Debug)]
 pub(super) struct Log {
     /// The entry before the first one that the files may hold.
@@ -71,7 +69,7 @@ impl Log {
         }
     }
 
-    /// Takes in an entry: it replaces one with its index, and everything after that.
+    /// An entry replaces the one at its index, and everything after it.
     pub(super) fn push(&mut self, index: RaftIndex, term: Term) -> Result<(), Problem> {
         let last = self.last.map_or(RaftIndex(self.base), |(last, _)| last);
         let ahead = self.ahead.filter(|(ahead, _)| index == ahead.next());
@@ -137,7 +135,6 @@ impl Log {
         Ok(())
     }
 
-    /// Takes in a snapshot.
     pub(super) fn snapshot(&mut self, snapshot: &Snapshot) {
         let last = self.last.map_or(RaftIndex(self.base), |(last, _)| last);
         if snapshot.index > last {
@@ -145,17 +142,17 @@ impl Log {
         }
     }
 
-    /// No more records; `commit` is the last commit index. A snapshot above it was not taken over.
+    /// Call after the last record. A snapshot above `commit` was never applied.
     pub(super) fn finish(&mut self, commit: RaftIndex) {
         self.ahead = self.ahead.filter(|(index, _)| *index <= commit);
     }
 
-    /// Index and term of the last entry, be it in a snapshot; None if no entry was written.
+    /// The last entry, which may be in a snapshot; None if no entry was written.
     pub(super) fn last(&self) -> Option<(RaftIndex, Term)> {
         self.ahead.or(self.last)
     }
 
-    /// The first entry from which on none is missing; the one after the last if there is none.
+    /// The start of the gapless tail of the log; last + 1 if that is empty.
     pub(super) fn first(&self) -> RaftIndex {
         if let Some((ahead, _)) = self.ahead {
             return ahead.next();
@@ -183,7 +180,6 @@ impl Log {
         self.terms.get(at.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// The log, from its beginning in these files.
     pub(super) fn runs(&self) -> &[Run] {
         &self.runs
     }

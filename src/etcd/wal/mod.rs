@@ -1,4 +1,4 @@
-//! Reads a member's write-ahead log (WAL): the raft log as it lies on the member's disk.
+//! Reads a member's write-ahead log (WAL), its raft log on disk.
 //!
 //! ```text
 //!  files --decoder--> records --survey--> what the log is made of     first pass
@@ -8,8 +8,8 @@
 //!
 //! - The log is never held in memory. The first pass ([`Wal::open`]) checks every record and notes
 //!   which of them make up the log; the second ([`Wal::entries`]) streams these.
-//! - An entry may be written again with another term, when a leader of the past had written it
-//!   without a majority. The later record counts, and what stood after it is gone.
+//! - An uncommitted entry of an earlier leader may be rewritten with another term. The later record
+//!   wins, and discards the entries after it.
 //! - A write that was torn at the end of the last file is where the log ends. Anything else that
 //!   does not check out is damage, and never taken for an end.
 //! - That an entry is in the log does not mean that it was committed: see [`Wal::commit`].

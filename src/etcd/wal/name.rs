@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-/// What a file's name says: `<sequence>-<index>.wal`, each in 16 hexadecimal digits.
+/// `<sequence>-<index>.wal`, each in 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
-    /// Its place in the order of files.
     pub sequence: u64,
     /// The entry that comes next when the file is begun; 0 in the first one.
     pub index: u64,
@@ -23,11 +22,8 @@ impl SegmentName {
         })
     }
 
-    /// The files to read, in order: the last ones without a gap in their numbers. Older ones after
-    /// a gap are not a part of this log any more.
-    ///
-    /// # Errors
-    /// The number that two files have.
+    /// Sorts the files, and drops those before a gap in the sequence, which no longer belong to the
+    /// log. Fails with a duplicate sequence number.
     pub(super) fn in_order(mut names: Vec<Self>) -> Result<Vec<Self>, u64> {
         names.sort_unstable();
         let mut from = 0;

@@ -1,4 +1,4 @@
-//! Where the bytes of a log come from. Pure: a trait, and files that lie in memory.
+//! The source of a log's bytes: a trait, and an implementation in memory. Pure.
 
 use std::io::{self, Read};
 
@@ -8,34 +8,23 @@ use super::name::SegmentName;
 /// One file, from its beginning.
 #[derive(Debug)]
 pub struct Segment<R> {
-    /// Its bytes.
     pub reader: R,
-    /// How many there are.
     pub length: u64,
 }
 
 /// The files of a log. They are read twice, each from its beginning.
 pub trait Segments {
-    /// Reads one of them.
     type Reader: Read;
 
     /// Their names, in any order.
-    ///
-    /// # Errors
-    /// [`Error::Io`], [`Error::NoFiles`].
     fn names(&self) -> Result<Vec<SegmentName>, Error>;
 
-    /// Opens one of them.
-    ///
-    /// # Errors
-    /// Those of the system.
     fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>>;
 
     /// Where they are, for messages.
     fn place(&self) -> String;
 }
 
-/// Files that lie in memory.
 #[derive(Clone, Debug, Default)]
 pub struct MemorySegments(pub Vec<(SegmentName, bytes::Bytes)>);
 
@@ -60,11 +49,10 @@ impl Segments for MemorySegments {
     }
 }
 
-/// What is set aside before bytes are there.
+/// Initial capacity of a read buffer.
 const FIRST_BYTES: u64 = 1 << 16;
 
-/// Reads this many bytes, or what there is. The buffer grows with what has come, so that a number
-/// in a file alone takes no memory.
+/// The buffer grows as bytes arrive, so that a length field alone allocates little.
 pub(super) fn read_up_to(reader: &mut impl Read, bytes: u64) -> io::Result<Vec<u8>> {
     let first = usize::try_from(bytes.min(FIRST_BYTES)).unwrap_or(0);
     let mut read = Vec::with_capacity(first);

@@ -8,23 +8,20 @@ use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::{raftpb, storagepb};
 use crate::etcd::version::Version;
 
-/// Whose log this is. The same in every file.
+/// The owner of the log; the same in every file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
-    /// The member.
     pub member: MemberId,
-    /// Its cluster.
     pub cluster: ClusterId,
 }
 
-/// What raft remembers besides the log.
+/// raft's persistent state besides the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The last term that the member saw.
     pub term: Term,
-    /// For whom it voted in that term, 0 for nobody.
+    /// 0 for no vote in this term.
     pub vote: MemberId,
-    /// How far it knew the log to be committed when it last wrote it down.
+    /// May lag behind the member's real commit index.
     pub commit: RaftIndex,
 }
 
@@ -59,14 +56,10 @@ pub(super) const STATE: i64 = 3;
 pub(super) const CRC: i64 = 4;
 pub(super) const SNAPSHOT: i64 = 5;
 
-/// Indexes and terms beyond this are no numbers that counting from 1 has led to.
+/// A sanity limit on indexes and terms.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
 
 impl Record {
-    /// Reads the content of a record whose checksum is right.
-    ///
-    /// # Errors
-    /// What no etcd has written.
     pub(super) fn of(envelope: storagepb::Record) -> Result<Self, Problem> {
         let data = envelope.data;
         match envelope.r#type {

@@ -1,7 +1,7 @@
-//! What lies after the place where a log ends. Pure.
+//! Inspects the bytes after the end of a log. Pure.
 //!
-//! A server throws away whatever is there, without a word: whole records that are sound, if the one
-//! before them is not. So it is looked at, and an end with something after it is no clean end.
+//! etcd silently discards them, even valid records that follow a damaged one. Here an end with data
+//! after it does not count as clean.
 
 use std::io::{self, Read};
 
@@ -9,19 +9,18 @@ use super::decoder::{Decoder, Step};
 use super::frame::{ALIGNMENT, LENGTH_BYTES, Length};
 use super::reading::read_up_to;
 
-/// What lies after an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remainder {
     /// Zeros, or nothing at all.
     Nothing,
     /// Something was written there.
     Bytes,
-    /// A record stands there, or something that looks like one.
+    /// At least one frame that looks like a record.
     Records,
 }
 
-/// Looks at what follows a record whose bytes are there and wrong; `stated` is its own checksum, if
-/// it could be read, from which the record after it goes on.
+/// After a record with wrong content. `stated` is its checksum, if readable, from which the next
+/// record's checksum continues.
 pub(super) fn after_record<R: Read>(
     decoder: &mut Decoder<R>,
     stated: Option<u32>,
@@ -43,8 +42,8 @@ pub(super) fn after_zero<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remain
     rest(decoder)
 }
 
-/// Looks at what follows a length that is longer than the file. What is there is the beginning of
-/// the record, if the file was cut short; only other records show that the length itself is wrong.
+/// After a length that exceeds the file. A truncated file has the start of the record there, so
+/// only further records show that the length itself is wrong.
 pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
     Ok(match rest(decoder)? {
         Remainder::Nothing | Remainder::Bytes => Remainder::Nothing,

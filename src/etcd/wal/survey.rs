@@ -1,4 +1,4 @@
-//! The first pass: every record is checked, and what the log is made of is noted. Pure.
+//! The first pass: checks every record, and finds the entries that make up the log. Pure.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -14,32 +14,25 @@ use super::writer::Writer;
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::version::Version;
 
-/// How the log ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Remainder a record, and nothing was written there.
+    /// After a complete record, with nothing written beyond it.
     Clean,
-    /// In the middle of a write that was interrupted. Everything before it is sound, and a server
-    /// goes on there.
+    /// In a torn write at `offset` of the last file. The records before it are valid, and etcd
+    /// would continue there.
     Torn {
-        /// The last file.
         file: SegmentName,
-        /// Where the record begins.
         offset: u64,
-        /// What is wrong with it.
         problem: Problem,
     },
-    /// As before or by a length of zero, but something is written after it, which a server throws
-    /// away without a word. It is damage in the middle, the file of a running member, or several
-    /// writes that a loss of power interrupted.
+    /// At a torn record or a zero length, but with data after it, which etcd silently discards. The
+    /// cause is damage, a running member, or several writes interrupted by a power loss.
     Suspect {
-        /// The last file.
         file: SegmentName,
-        /// Where the record begins that cannot be used.
         offset: u64,
-        /// What is wrong with it; None for a length of zero.
+        /// None for a zero length.
         problem: Option<Problem>,
-        /// True if what lies after it looks like records.
+        /// True if the data looks like records.
         records: bool,
     },
 }
@@ -60,21 +53,18 @@ pub struct Wal<S> {
     metadata: Metadata,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
-    /// From after which entry on the primary ran which release; in captured logs only.
+    /// Each release of the primary, with the index after which it ran; in captured logs only.
     releases: Vec<(RaftIndex, Version)>,
     pub(super) log: Log,
     end: End,
     chain: u32,
 }
 
-/// As many snapshot records are kept, the last ones. Each stands for thousands of entries.
+/// Only the latest snapshot records are kept. Each stands for thousands of entries.
 const SNAPSHOTS_MAX: usize = 4096;
 
 impl<S: Segments> Wal<S> {
-    /// Reads all files once.
-    ///
-    /// # Errors
-    /// Whatever makes a server refuse to start, but for what only the database can tell.
+    /// Reads all files once, and fails on any WAL damage that would keep etcd from starting.
     pub fn open(segments: S) -> Result<Self, Error> {
         let names = SegmentName::in_order(segments.names()?)
             .map_err(|sequence| Error::SameSequence { sequence })?;
@@ -122,13 +112,11 @@ impl<S: Segments> Wal<S> {
         })
     }
 
-    /// Whose log it is.
     #[must_use]
     pub fn metadata(&self) -> Metadata {
         self.metadata
     }
 
-    /// The last state that the member wrote down.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.state
@@ -142,8 +130,8 @@ impl<S: Segments> Wal<S> {
         self.state.commit
     }
 
-    /// The last snapshot that the member took over: its log begins there when it starts. None if
-    /// that record was in a file that is gone.
+    /// The last snapshot that the member applied; on restart its log begins there. None if that
+    /// record was in a purged file.
     #[must_use]
     pub fn start(&self) -> Option<&Snapshot> {
         let valid = |snapshot: &&Snapshot| snapshot.index <= self.state.commit;
@@ -155,14 +143,13 @@ impl<S: Segments> Wal<S> {
         self.snapshots.iter()
     }
 
-    /// The first entry from which on none is missing.
+    /// The start of the gapless tail of the log.
     #[must_use]
     pub fn first(&self) -> RaftIndex {
         self.log.first()
     }
 
-    /// Index and term of the last entry, be it the last one in a snapshot; None if there never was
-    /// one.
+    /// The last entry, which may be in a snapshot; None if there never was one.
     #[must_use]
     pub fn last(&self) -> Option<(RaftIndex, Term)> {
         self.log.last()
@@ -177,7 +164,6 @@ impl<S: Segments> Wal<S> {
         })
     }
 
-    /// Entries that are missing between others.
     #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         self.log.gaps()
@@ -196,20 +182,18 @@ impl<S: Segments> Wal<S> {
         after.map(|(_, release)| *release)
     }
 
-    /// True for a log that `run --capture` wrote: it holds committed entries only, of whichever
-    /// members.
+    /// True for a log written by `run --capture`, which holds only committed entries.
     #[must_use]
     pub fn is_captured(&self) -> bool {
         !self.releases.is_empty()
     }
 
-    /// How it ends.
     #[must_use]
     pub fn end(&self) -> &End {
         &self.end
     }
 
-    /// What writes more entries, in a new file.
+    /// A writer that continues the log in a new file.
     #[must_use]
     pub fn writer(&self) -> Writer {
         Writer::new(self.metadata, self.chain)
@@ -244,7 +228,6 @@ fn damaged(name: SegmentName, offset: u64, problem: Problem) -> Error {
     }
 }
 
-/// What the first pass gathers.
 struct Pass {
     log: Log,
     metadata: Option<Metadata>,

@@ -21,8 +21,7 @@ impl Writer {
         Self { metadata, chain }
     }
 
-    /// The records that a file begins with whose first entry is the one after `start`. All up to
-    /// there is committed.
+    /// The head of a file whose entries follow `start`, which is committed.
     pub fn head(&mut self, start: &Snapshot, out: &mut Vec<u8>) {
         self.identity(out);
         let state = HardState {
@@ -34,7 +33,7 @@ impl Writer {
         self.record(record::SNAPSHOT, start.to_message().encode_to_vec(), out);
     }
 
-    /// What every file begins with.
+    /// The checksum and metadata records that start every file.
     pub(super) fn identity(&mut self, out: &mut Vec<u8>) {
         let crc = storagepb::Record {
             r#type: record::CRC,

@@ -1,12 +1,8 @@
-//! Bytes of the two peer streams to raft messages and back. Pure.
+//! Converts the bytes of the two peer streams to raft messages and back. Pure.
 //!
-//! ```text
-//! chunks of any size --push--> Buffer --next--> Frame | Error
-//! ```
-//!
-//! Invariants: nothing is allocated by a length that the other side merely claims; a frame and
-//! what it becomes in memory stay below the decoder's limit; entry payloads are slices of the
-//! received bytes; a field we do not know is [`Error::Unknown`], never dropped in silence.
+//! Invariants: a length field alone never allocates memory; a frame stays below the decoder's limit
+//! both on the wire and decoded; entry payloads are slices of the received bytes; an unknown field
+//! is [`Error::Unknown`], never silently dropped.
 //!
 //! # Source
 //! etcd 3.3 to 3.7 `rafthttp/msg_codec.go`, `rafthttp/msgappv2_codec.go`.
@@ -30,25 +26,21 @@ pub use msgapp::{LINK_HEARTBEAT_MSGAPP, MsgAppDecoder};
 /// The protocol's own limit on one message of the message stream, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;
 
-/// What an entry costs in memory beside its bytes, for the limit on a frame.
+/// Memory overhead of a decoded entry, counted against the frame limit.
 const ENTRY_COST_BYTES: usize = 64;
 
-/// One frame of a stream.
 // Nearly all frames are messages: boxing them would save nothing.
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame {
-    /// Nothing but a sign of life of the connection.
     LinkHeartbeat,
-    /// A raft message.
     Message(Message),
 }
 
-/// Why a stream cannot be read on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Well-formed, but with a field that this version does not know. Reading on could lose
-    /// something that matters, so this must stop the replication and not merely redial.
+    /// Well-formed, but with an unknown field. Ignoring it could lose data, so this stops
+    /// replication instead of redialling.
     #[error("{0}: the primary runs a release this version was not made for")]
     Unknown(Finding),
     /// A frame is longer than the limit, or would be in memory.
@@ -67,13 +59,7 @@ pub enum Error {
     Decode(#[from] prost::DecodeError),
 }
 
-/// Decodes one `raftpb.Message`.
-///
-/// `bytes`: exactly the message. `limit_bytes`: what it may cost, its own length and
-/// 64 bytes for each entry. Payloads of the result are slices of `bytes`.
-///
-/// # Errors
-/// Any of [`Error`] but [`Error::FrameKind`].
+/// `limit_bytes` bounds the length of the message plus 64 bytes for each entry.
 pub fn decode_message(bytes: Bytes, limit_bytes: usize) -> Result<Message, Error> {
     check_fields(&schema::RAFTPB_MESSAGE, "raftpb.Message", &bytes)?;
     check_cost(bytes.len(), entry_count(&bytes), limit_bytes)?;
@@ -89,7 +75,7 @@ fn check_fields(schema: &Schema, name: &str, bytes: &[u8]) -> Result<(), Error> 
     })
 }
 
-/// How many entries a message has, before it takes memory for them.
+/// Counts the entries of a message without allocating them.
 fn entry_count(message: &[u8]) -> usize {
     const ENTRIES: u64 = 7;
     let mut fields = Fields::of(message);

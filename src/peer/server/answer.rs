@@ -17,7 +17,7 @@ use hyper::{Response, StatusCode};
 use super::stream::ServedStream;
 use crate::peer::handshake::Refusal;
 
-/// The connection is to be closed without an answer.
+/// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("cut the connection")]
 pub(super) struct Cut;
@@ -87,7 +87,6 @@ impl Answer {
         Self::whole(Status::Ok, "application/json", format!("{json}\n").into())
     }
 
-    /// 204.
     pub(super) fn taken() -> Self {
         Self {
             status: Status::NoContent,
@@ -96,12 +95,10 @@ impl Answer {
         }
     }
 
-    /// 404 for what we do not serve.
     pub(super) fn not_found() -> Self {
         Self::text(Status::NotFound, "404 page not found")
     }
 
-    /// 405 for all methods but this one.
     pub(super) fn only(method: &'static str) -> Self {
         let mut answer = Self::text(Status::MethodNotAllowed, "Method Not Allowed");
         answer
@@ -110,17 +107,14 @@ impl Answer {
         answer
     }
 
-    /// 412 with the reason.
     pub(super) fn refusal(refusal: Refusal) -> Self {
         Self::text(Status::PreconditionFailed, refusal.text())
     }
 
-    /// 503 as long as we do not know who we are.
     pub(super) fn not_joined() -> Self {
         Self::text(Status::Unavailable, "learner has not joined yet")
     }
 
-    /// 200 with an endless body.
     pub(super) fn stream(stream: ServedStream) -> Self {
         Self {
             status: Status::Ok,
@@ -129,14 +123,13 @@ impl Answer {
         }
     }
 
-    /// Adds headers.
     pub(super) fn with(mut self, headers: HeaderMap) -> Self {
         self.headers.extend(headers);
         self
     }
 
-    /// The answer as it is written. Each connection carries one request: members would otherwise
-    /// keep it for minutes and lose a message whenever we close it first.
+    /// Closes the connection: members would otherwise keep it for minutes, and lose a message
+    /// whenever we close it first.
     pub(super) fn into_response(self) -> Response<ReplyBody> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status.code();

@@ -9,13 +9,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::peer::memory::{Memory, Room};
 
-/// Why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
     TooLong,
     /// All bodies together would exceed their limit.
     NoRoom,
-    /// It broke off.
     Broken,
     TimedOut,
 }
@@ -23,7 +21,6 @@ pub(super) enum BodyError {
 /// Longest wait for the next piece; members wait as long.
 pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest time for a whole message body.
 pub(super) const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A body, which takes its room until it is dropped.
@@ -33,7 +30,6 @@ pub(super) struct Whole<'a> {
     _room: Room<'a>,
 }
 
-/// The next piece of a body; None at its end.
 pub(super) async fn next_piece(
     body: &mut Incoming,
     wait: Duration,

@@ -1,4 +1,4 @@
-//! Reads what comes before the database: the raft message that says what it is. IO.
+//! Reads the raft message that precedes the database in a snapshot request. IO.
 //!
 //! ```text
 //! u64 length, big-endian | that many bytes of raftpb.Message | the database, up to the end
@@ -22,21 +22,19 @@ use crate::peer::shared::Shared;
 use crate::peer::snapshot::transfer::Offer;
 use crate::peer::stats::Channel;
 
-/// Longest envelope, in bytes. As etcd 3.6.14 and 3.7.1 have it.
+/// The limit of etcd 3.6.14 and 3.7.1.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
-/// What came before the database.
 #[derive(Debug)]
 pub(super) struct Envelope {
     pub(super) offer: Offer,
     /// With snapshot and metadata, without the snapshot's data.
     pub(super) message: Message,
     pub(super) conf_state: ConfState,
-    /// The beginning of the database, as much as came along.
+    /// The first bytes of the database, which arrived with the envelope.
     pub(super) rest: BytesMut,
 }
 
-/// Why there is no envelope.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error("the message before the database broke off, or came too slowly")]
@@ -48,7 +46,7 @@ pub(super) enum Error {
 }
 
 impl Error {
-    /// The text of the answer.
+    /// The response body.
     pub(super) fn text(&self) -> &'static str {
         match self {
             Self::Unreadable => texts::UNREADABLE_MESSAGE,
@@ -57,10 +55,6 @@ impl Error {
     }
 }
 
-/// Reads the envelope of a member's request.
-///
-/// # Errors
-/// [`Error`].
 pub(super) async fn read(
     shared: &Shared,
     body: &mut Incoming,

@@ -1,4 +1,4 @@
-//! The peer port: what members ask us, and what we answer. IO.
+//! The server on our peer port. IO.
 
 mod answer;
 mod body;

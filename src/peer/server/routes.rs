@@ -1,4 +1,4 @@
-//! What we answer on the peer port, path by path. IO.
+//! The routes of the peer port. IO.
 //!
 //! | path | answer |
 //! | --- | --- |

@@ -8,16 +8,16 @@
 //!                                     +-- cancelled: another leader, another request --> cut
 //! ```
 //!
-//! - The body goes to disk as fast as it comes: as long as it comes, the leader keeps a read
-//!   transaction open. The answer can wait for any length of time; until then the leader keeps
-//!   its log, in memory. So what is no longer of use is cut at once.
+//! - The body goes to disk as fast as it arrives, because the leader keeps a read transaction open
+//!   while it sends. The answer may take any time, but the leader keeps its log in memory until
+//!   then, so a request that is no longer useful is cut at once.
 //! - After a failure a leader sends all of it again with the next heartbeat that is answered. So it
 //!   gets no answers for a while (module `pause`), and its request is cut only when it may count us
 //!   as inactive; to an inactive member it sends no snapshot.
 //! - A leader whose request broke off during the installation does not know that we have it. When
 //!   it sends the next one, it is told so instead, as its log may reach back to there. It cannot be
 //!   told earlier: it may have been started again with old files (rule H19).
-//! - The only answers are 204 after the installation, and 400 to what is no snapshot.
+//! - The only answers are 204 after the installation, and 400 to a malformed request.
 //! - Where the transport answers for a voter, its message is acknowledged, and the rest cut.
 //!
 //! # Source
@@ -50,18 +50,12 @@ use crate::peer::stats::Channel;
 /// before it lost leadership and won it again.
 const REQUESTS_MAX: usize = 4;
 
-/// Least that must come within [`snapshot_silence`], in bytes.
-///
-/// [`snapshot_silence`]: crate::peer::Config::snapshot_silence
+/// Minimum progress in each period of `snapshot_silence`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
 
-/// What a piece of a body has at most, as a rule, in bytes.
+/// The usual upper bound on a piece of a body.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Takes a snapshot of a member.
-///
-/// # Errors
-/// [`Cut`] for all that was not installed.
 pub(super) async fn take(
     shared: &Arc<Shared>,
     mut body: Incoming,
@@ -87,7 +81,7 @@ pub(super) async fn take(
     };
     shared.note_received(link.id, MessageKind::Snap, &envelope.message);
     if shared.acknowledges() {
-        // It goes on from there, whatever becomes of the request.
+        // The leader continues from the snapshot's index, however the request ends.
         shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
         return Err(Cut);
     }
@@ -185,7 +179,6 @@ async fn hold_until_muted(shared: &Shared, link: &Link) -> Result<Answer, Cut> {
     }
 }
 
-/// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it broke off after {bytes} bytes")]
@@ -296,7 +289,7 @@ async fn carry(
     }
 }
 
-/// Brings the database to disk.
+/// Writes the database to the spool.
 async fn receive(
     shared: &Shared,
     mut body: Incoming,

@@ -1,4 +1,4 @@
-//! The body of a stream that a member dialled: what we write to it, for as long as it lasts. IO.
+//! The response body of a stream that a member dialled. IO.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,9 +14,8 @@ use crate::peer::shared::Shared;
 
 /// Messages for the member as they come, and a link heartbeat at once and then regularly.
 ///
-/// It ends when another dial of the same member takes its place, or when everything ends. On a
-/// msgapp stream nothing but link heartbeats is ever written: a member that cannot decode what it
-/// reads there ends its process.
+/// It ends when the member dials again or the transport stops. A msgapp stream carries only link
+/// heartbeats: a member crashes on a frame there that it cannot decode.
 pub(super) struct ServedStream {
     shared: Arc<Shared>,
     kind: StreamKind,
@@ -65,7 +64,7 @@ impl Body for ServedStream {
             Poll::Ready(Some(_) | None) => return Poll::Ready(None),
             Poll::Pending => {}
         }
-        // What was accepted for sending before still goes out; pending does not mean empty.
+        // Flush the queue before ending; pending does not mean empty.
         if this.seat.queue.is_empty() && this.ended.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }

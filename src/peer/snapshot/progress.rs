@@ -1,13 +1,11 @@
-//! How far the transfer of a snapshot is. Pure; the time is an argument.
+//! The progress of a snapshot transfer. Pure; the time is an argument.
 
 use std::time::{Duration, Instant};
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
-/// The latest transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The leader that sends it.
     pub from: MemberId,
     /// The leader's term.
     pub term: Term,
@@ -24,11 +22,10 @@ pub struct Progress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     Receiving,
-    /// All of it is in the spool, and the leader waits for the answer.
+    /// Fully spooled, and not installed yet.
     Held {
         since: Instant,
     },
-    /// The leader was told so.
     Installed,
     Cancelled(Cancelled),
     Failed {
@@ -42,24 +39,24 @@ pub enum Phase {
 /// Why a leader's request ended without an answer of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cancelled {
-    /// There is a newer leader, whose log may hold what we lack.
+    /// A newer leader's log may hold the entries we lack.
     #[error("term {0} has begun")]
     NewerTerm(Term),
-    /// A leader sends no second one while it knows the first to be under way.
+    /// A leader sends a second snapshot only after giving up on the first.
     #[error("the leader sent another one")]
     Replaced,
-    /// The leader may live.
+    /// The leader may still be alive.
     #[error("the leader's connection was closed")]
     Disconnected,
-    /// Or this process stops.
+    /// Also used when this process stops.
     #[error("the leader is no longer a member")]
     Gone,
-    /// The leader need not keep its log for that.
+    /// Waiting would make the leader keep its log for nothing.
     #[error("the standby takes nothing")]
     StandbyStuck,
     #[error("it takes long, and the leader keeps its whole log in memory meanwhile")]
     TooLong,
-    /// It waits with every write, too.
+    /// The leader's writes would wait for us too.
     #[error("the primary counts this member as a voter")]
     Voter,
 }
@@ -83,8 +80,7 @@ impl Meter {
         }
     }
 
-    /// Notes bytes received, and returns the rate: of the last whole window, or of what there is
-    /// of the first.
+    /// Returns the rate of the last full window, or of the first one so far.
     pub(crate) fn note(&mut self, now: Instant, bytes: u64) -> u64 {
         self.bytes = self.bytes.saturating_add(bytes);
         let elapsed = now.saturating_duration_since(self.since);

@@ -4,8 +4,8 @@
 //! blocks --> thread: write .. write --> fsync --> rename .part to .db --> fsync folder
 //! ```
 //!
-//! A file whose name ends in `.part` is not whole; one that ends in `.db` is, and on the disk. A
-//! file is removed with its [`SpoolFile`], and what a killed process left when the next one starts.
+//! A `.part` file is incomplete; a `.db` file is complete and synced. A file is removed when its
+//! [`SpoolFile`] is dropped, or at the next start if the process was killed.
 //!
 //! The leader keeps a read transaction open on its database as long as it sends, so nothing here
 //! waits for the disk before all of it has come.
@@ -22,7 +22,6 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
-/// Bytes that are written at a time.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
 /// Blocks that wait for the disk; 8 MiB for each transfer, of which few are under way.
@@ -31,7 +30,6 @@ const BLOCKS_MAX: usize = 8;
 const PARTIAL: &str = "part";
 const WHOLE: &str = "db";
 
-/// Why a database cannot be spooled.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("no spool folder is configured")]
@@ -71,7 +69,7 @@ pub(crate) struct Name {
     pub(crate) term: Term,
     pub(crate) index: RaftIndex,
     pub(crate) from: MemberId,
-    /// Of all transfers of this process: a leader may send the same snapshot twice.
+    /// Counts the transfers of this process: a leader may send the same snapshot twice.
     pub(crate) number: u64,
 }
 
@@ -86,7 +84,7 @@ impl Name {
         folder.join(format!("{term}-{index}-{from}-{number}.{ending}"))
     }
 
-    /// True for the name of a file of any transfer of any process.
+    /// True for a file that any process of ours has spooled.
     fn is_one(path: &Path) -> bool {
         let is_number =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_hexdigit());
@@ -109,10 +107,7 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Removes what an earlier process left, and returns how many files that were.
-///
-/// # Errors
-/// [`Error::Io`].
+/// Removes the files that an earlier process left, and returns their number.
 pub(crate) fn clear(folder: &Path) -> Result<usize, Error> {
     let mut count = 0;
     make_folder(folder)?;
@@ -126,7 +121,7 @@ pub(crate) fn clear(folder: &Path) -> Result<usize, Error> {
     Ok(count)
 }
 
-/// A database in the spool; the file goes with the value.
+/// A database in the spool. Dropping this removes the file.
 #[derive(Debug)]
 pub(crate) struct SpoolFile {
     path: PathBuf,
@@ -146,7 +141,7 @@ impl SpoolFile {
 impl Drop for SpoolFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
-        // A large file takes its time to go.
+        // Removing a large file is slow.
         match Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(move || remove(&path))),
             Err(_) => remove(&path),
@@ -163,7 +158,6 @@ fn remove(path: &Path) {
     }
 }
 
-/// Where databases go.
 #[derive(Clone, Debug)]
 pub(crate) struct Spool {
     pub(crate) folder: PathBuf,
@@ -180,22 +174,19 @@ pub(crate) struct Writer {
 #[derive(Debug)]
 enum Block {
     Data(Bytes),
-    /// That was all. Without it the file is not whole.
+    /// Without this marker the file is incomplete.
     End,
 }
 
 impl Writer {
-    /// Begins a file. If the writer is dropped before [`Writer::finish`], the file goes.
+    /// Dropping the writer before [`Writer::finish`] removes the file.
     pub(crate) fn begin(spool: Spool, name: Name) -> Self {
         let (blocks, queue) = mpsc::channel(BLOCKS_MAX);
         let done = spawn_blocking(move || write(&spool, name, queue));
         Self { blocks, done }
     }
 
-    /// Writes a block, or at least queues it.
-    ///
-    /// # Errors
-    /// [`Error`] of an earlier block or of the beginning.
+    /// Queues a block. An error belongs to an earlier block, or to creating the file.
     ///
     /// # Cancel safety
     /// The block may be lost, and the file with it.
@@ -210,9 +201,6 @@ impl Writer {
     }
 
     /// Waits until all of it is on the disk, under its final name.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub(crate) async fn finish(mut self) -> Result<SpoolFile, Error> {
         // If the thread has ended already, joining it tells why.
         let _ = self.blocks.send(Block::End).await;
@@ -278,7 +266,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> Error {
     }
 }
 
-/// The length of the database is not transmitted, so what is left is looked at again and again.
+/// Called for each block, because the length of the database is not transmitted.
 fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), Error> {
     let folder = &spool.folder;
     let disk = rustix::fs::statvfs(folder)

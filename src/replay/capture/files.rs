@@ -1,8 +1,7 @@
 //! The files of a captured log. IO.
 //!
-//! Each begins with the place in the stream from which it continues. So a new one is begun wherever
-//! that is not simply the end of the last one: when the process starts, when the primary's release
-//! changes, and where entries are missing.
+//! Each file starts with the position from which it continues. So a new file begins when the
+//! process starts, when the primary's release changes, and after missing entries.
 //!
 //! Entries hold values and passwords, so only the owner may read the files. They are synced when
 //! they are full and at the end: more often would slow down a standby on the same disk.
@@ -109,8 +108,8 @@ impl<'a> Files<'a> {
         Ok(files)
     }
 
-    /// Writes those of the entries after `place` that are not there yet: after a restart, the
-    /// primary sends again what was not in the standby.
+    /// Skips entries that are already captured: after a restart, the primary resends all entries
+    /// that the standby lacks.
     pub(super) fn write(
         &mut self,
         mut place: Snapshot,

@@ -1,9 +1,8 @@
-//! Captures what the learner delivers as a log in the form of an etcd member's WAL. IO.
+//! Captures the learner's entries as a log in etcd's WAL format. IO.
 //!
-//! Entries go to a thread of its own before they go to the standby. The stream waits a moment for
-//! it, so that a process that is killed leaves no gap in the log, and no longer: if the disk hangs
-//! or fails, the stream goes on. Entries wait in memory until the disk is back, and what finds no
-//! room there is missing in the log.
+//! Entries go to a writer thread before they go to the standby. The stream waits briefly for it, so
+//! that a killed process leaves no gap, but continues if the disk hangs or fails. Entries are then
+//! buffered in memory, and those that do not fit are missing from the log.
 
 mod files;
 
@@ -23,7 +22,6 @@ use crate::etcd::wal::{Metadata, Snapshot};
 use crate::pipeline::CommittedEntry;
 use files::Files;
 
-/// A log that is being written.
 #[derive(Debug)]
 pub struct Capture {
     batches: mpsc::UnboundedSender<Batch>,
@@ -32,7 +30,7 @@ pub struct Capture {
     /// Dropped at the end, after which a disk that fails is not tried again.
     retrying: blocking::Sender<Infallible>,
     ended: oneshot::Receiver<()>,
-    /// The last entry that came by.
+    /// The last entry seen.
     place: Snapshot,
     is_late: bool,
 }
@@ -46,7 +44,7 @@ struct Batch {
 }
 
 const WAITING_BYTES_MAX: u32 = 64 << 20;
-/// What an entry takes beside its data.
+/// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 /// How long the stream waits for a disk that has kept up so far. Most writes take microseconds.
 const WRITE_PATIENCE: Duration = Duration::from_millis(100);
@@ -54,11 +52,8 @@ const END_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 impl Capture {
-    /// Begins or continues the log in a directory. `member`: who we are to the primary. As long as
-    /// the directory cannot be used, that is logged and nothing is captured.
-    ///
-    /// # Errors
-    /// If no thread can be started.
+    /// Starts or continues the log in a directory. While the directory is unusable, the error is
+    /// logged and nothing is captured.
     pub fn start(path: PathBuf, member: Metadata) -> io::Result<Self> {
         let (batches, received) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
@@ -76,7 +71,7 @@ impl Capture {
             if let Err(error) = log.write_all(received) {
                 tracing::error!("--capture {}: {error}", path.display());
             }
-            // The process may have lost patience.
+            // The receiver may have timed out.
             let _gone = end.send(());
         })?;
         let room = Semaphore::new(usize::try_from(WAITING_BYTES_MAX).unwrap_or(0));
@@ -95,7 +90,7 @@ impl Capture {
         self.place = place;
     }
 
-    /// Captures the next entries; `release` is what the primary runs now.
+    /// `release` is the primary's current release.
     pub async fn write(&mut self, entries: &[CommittedEntry], release: Option<Version>) {
         self.place.release = release.or(self.place.release);
         let place = self.place.clone();
@@ -158,7 +153,7 @@ struct Log<'a> {
     path: &'a Path,
     member: Metadata,
     retries: &'a blocking::Receiver<Infallible>,
-    /// None after an error: what was written by then is known once they are opened again.
+    /// None after an error: reopening the files shows how much was written.
     files: Option<Files<'a>>,
     /// The last error that was logged.
     said: String,
@@ -176,8 +171,7 @@ impl Log<'_> {
         self.files.map_or(Ok(()), Files::finish)
     }
 
-    /// Opens the files, if they are not, and writes to them until that succeeds; false if the
-    /// process ends before.
+    /// Retries opening and writing until it succeeds; false if the process stops first.
     fn persist(&mut self, batch: Option<&Batch>) -> bool {
         while let Err(error) = self.attempt(batch) {
             self.files = None;

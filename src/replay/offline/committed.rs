@@ -23,9 +23,6 @@ pub fn committed(entry: raftpb::Entry) -> Committed {
 }
 
 /// Adds the members after the entry, if it changes them, and keeps `membership` up to date.
-///
-/// # Errors
-/// A conf change that cannot be understood.
 pub fn with_members(
     membership: &mut Membership,
     entry: Committed,

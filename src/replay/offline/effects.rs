@@ -1,4 +1,4 @@
-//! What each entry of a log did, worked out offline. Pure.
+//! Resolves the entries of a log offline. Pure.
 //!
 //! An entry that compares values by order needs these values. There is no standby to ask, so the
 //! values of the keys that are ever compared so are kept; a first pass over the log finds them.
@@ -17,7 +17,7 @@ use crate::pipeline::resolve::{Error, PrimaryState, Resolution, Resolved, Rules,
 #[derive(Clone, Debug, Default)]
 pub struct Compared(RangeSet);
 
-/// A state that is taken from entry to entry.
+/// The primary's state, advanced entry by entry.
 #[derive(Debug)]
 pub struct Effects {
     state: PrimaryState,
@@ -31,7 +31,7 @@ const TARGET_VALUE: i32 = 3;
 const EQUALITIES: [i32; 2] = [0, 3];
 
 impl Compared {
-    /// Looks at an entry that will be applied. One that is not understood will not be.
+    /// Skips an entry that cannot be decoded, since it will not be applied either.
     pub fn look_at(&mut self, committed: &Committed) {
         if let Ok(entry) = entry::decode(committed)
             && let Op::Txn(txn) = &entry.op
@@ -60,7 +60,6 @@ impl Compared {
         }
     }
 
-    /// True if the value of `key` is to be kept.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.0.contains(key)
@@ -68,7 +67,7 @@ impl Compared {
 }
 
 impl Effects {
-    /// Goes on from `state`, with all entries to come looked at.
+    /// `compared` must have seen all entries that will be applied.
     #[must_use]
     pub fn new(state: PrimaryState, compared: Compared) -> Self {
         Self {
@@ -78,7 +77,6 @@ impl Effects {
         }
     }
 
-    /// The state after the last entry.
     #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.state
@@ -91,20 +89,15 @@ impl Effects {
         }
     }
 
-    /// From now on the primary applies entries by these rules.
     pub fn set_rules(&mut self, rules: Rules) {
         self.state.set_rules(rules);
     }
 
-    /// From now on the primary has so many voters.
     pub fn set_voters(&mut self, voters: usize) {
         self.state.set_voters(voters);
     }
 
-    /// Takes in the next entry.
-    ///
-    /// # Errors
-    /// What cannot be decided. Nothing that follows can be, either.
+    /// After an error no further entry can be applied.
     pub fn apply(&mut self, entry: &Entry) -> Result<Resolved, Error> {
         let mut values = Values::default();
         loop {
@@ -113,7 +106,7 @@ impl Effects {
                     self.keep(&resolved);
                     return Ok(resolved);
                 }
-                // It asks again only for what it was not given yet.
+                // This ends, because each value is requested only once.
                 Resolution::NeedsValues(keys) => {
                     for key in keys {
                         let value = self.values.get(&key).cloned();

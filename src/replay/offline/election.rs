@@ -1,12 +1,12 @@
-//! Which of several logs is the truth. Pure.
+//! Chooses the authoritative log among several. Pure.
 //!
-//! An entry is committed when a majority of the voters has it. So every majority of them includes
-//! one that has it, and of the logs of a majority the best one, by last term and then by length,
-//! holds all that was committed: this is why raft elects the owner of that log. What else it holds
-//! may have been committed, and a cluster that started from these members would commit it.
+//! An entry is committed when a majority of the voters has it. So the best log of any majority, by
+//! last term and then by length, holds every committed entry; this is why raft elects its owner.
+//! Its other entries may have been committed, and a cluster started from these members would commit
+//! them.
 //!
-//! Voters change by entries in the log. A log counts up to the first such change whose voters are
-//! not a majority here: what was committed under it may lie in logs that are not.
+//! A log counts only up to the first conf change after which the logs given are no majority: later
+//! commits may be in the missing logs.
 //!
 //! # Source
 //! raft `log.go`, `isUpToDate`; `raft.go`, `becomeLeader` and `maybeCommit`.
@@ -18,7 +18,6 @@ use crate::etcd::ids::{MemberId, RaftIndex, Term};
 /// One member's log, as far as an election looks at it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Whose it is.
     pub member: MemberId,
     /// Term and index of its last entry.
     pub last: (Term, RaftIndex),
@@ -26,11 +25,9 @@ pub struct Candidate {
     pub changes: Vec<(RaftIndex, BTreeSet<MemberId>)>,
 }
 
-/// Which entries count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The candidate whose log holds everything up to `bound`; None if there are too few to tell
-    /// more than what is known.
+    /// The candidate whose log holds everything up to `bound`; None without a majority.
     pub winner: Option<usize>,
     /// The last entry that counts.
     pub bound: RaftIndex,

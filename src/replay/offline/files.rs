@@ -48,7 +48,6 @@ impl SnapFolder {
         self.names.iter().copied()
     }
 
-    /// Reads one of them.
     pub(super) fn read(&self, name: SnapName) -> Result<Result<SnapFile, SnapError>, Error> {
         let path = self.path.join(name.to_string());
         let file = File::open(&path).map_err(|error| io("open", &path, error))?;
@@ -62,10 +61,9 @@ impl SnapFolder {
         Ok(SnapFile::decode(name, Bytes::from(bytes)))
     }
 
-    /// Opens the database and says where it stands. None if there is none: the log alone may do.
+    /// None if there is no database: the log alone may be enough.
     ///
-    /// A member that received a snapshot and was killed before it took it over has a second one,
-    /// which is the newer state.
+    /// A member killed between receiving and applying a snapshot has a second, newer database.
     ///
     /// # Source
     /// etcd `server/storage/backend.go`, `RecoverSnapshotBackend`.
@@ -84,11 +82,8 @@ impl SnapFolder {
 /// A member's database. No etcd can open it as long as this is held.
 #[derive(Debug)]
 pub struct Database {
-    /// The file.
     pub path: PathBuf,
-    /// The same, open.
     pub file: DbFile,
-    /// Where it stands in the log.
     pub position: Raft,
 }
 

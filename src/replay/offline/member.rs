@@ -11,7 +11,6 @@ use crate::etcd::pb::raftpb;
 use crate::etcd::wal::{self, Directory, End, Segments, Wal};
 use crate::learner::{Membership, MembershipError, conf_state_to_raft};
 
-/// A data directory that was looked through.
 #[derive(Debug)]
 pub struct MemberDir {
     path: PathBuf,
@@ -21,11 +20,8 @@ pub struct MemberDir {
 }
 
 impl MemberDir {
-    /// Looks through a stopped member's data directory. `wal_dir` is where its log is, if it is not
-    /// in there. Without a database, only what the log knows counts as known.
-    ///
-    /// # Errors
-    /// If a server has it open, the log does not check out or its parts do not belong together.
+    /// Opens and checks a stopped member's data directory. `wal_dir` is for a log kept elsewhere.
+    /// Without a database, the commit index comes from the log alone.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let of_wal = |source| Error::Wal {
             dir: path.display().to_string(),
@@ -33,7 +29,7 @@ impl MemberDir {
         };
         let snaps = SnapFolder::of(path)?;
         let directory = wal::locate(wal_dir.unwrap_or(path)).map_err(of_wal)?;
-        // Before the log, as a server that has it open changes the log, too.
+        // Lock the database first: a running server would change the log too.
         let _held = snaps.database(RaftIndex(0))?;
         let wal = Wal::open(directory).map_err(of_wal)?;
         let start = wal.start().map_or(RaftIndex(0), |start| start.index);
@@ -80,8 +76,8 @@ impl MemberDir {
             return Err(Error::LogTooShort { dir, applied, last });
         }
         let start = self.wal.start().map_or(RaftIndex(0), |start| start.index);
-        // 0 is never stored: a server that was killed early has applied nothing that is on disk,
-        // and what is in its log begins with the first entry.
+        // 0 is never stored: a server killed early has applied nothing on disk, and its log starts
+        // at the first entry.
         if applied < start && applied != RaftIndex(0) {
             return Err(Error::DatabaseTooOld {
                 dir,
@@ -98,25 +94,21 @@ impl MemberDir {
         self.path.display().to_string()
     }
 
-    /// Whose it is.
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.wal.metadata().member
     }
 
-    /// The member's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.wal.metadata().cluster
     }
 
-    /// The log.
     #[must_use]
     pub fn wal(&self) -> &Wal<Directory> {
         &self.wal
     }
 
-    /// The database.
     #[must_use]
     pub fn database(&self) -> Option<&Database> {
         self.database.as_ref()
@@ -137,10 +129,7 @@ impl MemberDir {
         (term, index)
     }
 
-    /// The members as of an entry that is committed, if enough is there to tell.
-    ///
-    /// # Errors
-    /// If the log cannot be read, or a conf change not understood.
+    /// The members as of a committed entry; None if the files do not reach back far enough.
     pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, Error> {
         let Some((base, mut membership)) = self.membership_base(index)? else {
             return Ok(None);
@@ -161,7 +150,7 @@ impl MemberDir {
             if !reaches(at) || self.wal.term_of(at).is_some_and(|held| held != term) {
                 continue;
             }
-            // A server passes over one that it cannot read, too.
+            // etcd skips unreadable snapshots too.
             if let Ok(snap) = self.snaps.read(name)? {
                 return Ok(Some((at, snap.membership())));
             }
@@ -211,12 +200,8 @@ impl MemberDir {
     }
 }
 
-/// The entry before which a log says nothing of the keys, as the member was restored from a saved
-/// snapshot: its log begins with the members as of then, and a snapshot after these. None for a
-/// log that begins with its cluster, or later.
-///
-/// # Errors
-/// If the log cannot be read.
+/// The index at which the member was restored from a saved snapshot, if its log starts with that
+/// restore: conf changes, then a snapshot record. The log says nothing of the keys before it.
 ///
 /// # Source
 /// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.

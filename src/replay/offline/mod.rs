@@ -5,10 +5,10 @@
 //!        one or several --Recovery--> which entries count --> those after a checkpoint
 //! ```
 //!
-//! What was committed is not written in any one place. Each member notes how far it knew of, which
-//! may be some entries short of what clients were told. Only a majority of the voters together can
-//! tell: their best log, by the rule of raft's elections, holds everything that was committed. With
-//! less than that, what lies beyond the known is undetermined: shown, and never applied.
+//! No single file records the true commit index: a member's own may lag behind writes that clients
+//! saw succeed. With a majority of the voters, their best log by raft's election rule holds every
+//! committed entry. With fewer, entries beyond the known commit index are undetermined: they are
+//! listed, and not applied by default.
 //!
 //! This holds for directories as their members left them. One from an old backup has forgotten
 //! entries that its member had acknowledged, and counts as a voter all the same: nothing in it

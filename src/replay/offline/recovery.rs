@@ -1,4 +1,5 @@
-//! Data directories of one cluster taken together: which entries count. Pure, but for reading logs.
+//! Combines the data directories of one cluster, and decides which entries count. Pure, but for
+//! reading logs.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +16,10 @@ use crate::learner::{Membership, conf_state_to_raft};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::entry::Committed;
 
-/// Why the entries that count do.
+/// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Basis {
-    /// Some member knew that they were committed. What lies beyond is undetermined: only some of
-    /// the voters are here.
+    /// A member's commit index. Later entries are undetermined, as too few voters are here.
     Known {
         /// The voters as of the last entry known to be committed.
         voters: BTreeSet<MemberId>,
@@ -27,29 +27,22 @@ pub enum Basis {
         present: BTreeSet<MemberId>,
     },
     /// A majority of the voters is here, and this is the best of their logs.
-    Elected {
-        /// Whose log it is.
-        member: MemberId,
-    },
+    Elected { member: MemberId },
 }
 
-/// Entries that may have been committed, or not: they are in one member's log, and whoever could
-/// tell is not here.
+/// Entries in one member's log whose commit only the missing members could confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Undetermined {
-    /// Whose log they are in.
     pub member: MemberId,
-    /// The first one.
     pub first: RaftIndex,
-    /// The last one.
     pub last: RaftIndex,
 }
 
-/// What is left of a primary.
+/// The surviving data directories of a primary.
 #[derive(Debug)]
 pub struct Recovery {
     dirs: Vec<MemberDir>,
-    /// The one whose log counts.
+    /// Index of the directory whose log counts.
     source: usize,
     known: RaftIndex,
     bound: RaftIndex,
@@ -57,10 +50,7 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Takes directories of one cluster together.
-    ///
-    /// # Errors
-    /// If they do not belong together, contradict each other, or who the voters were is not known.
+    /// Fails if the directories are unrelated or contradictory, or the voters are unknown.
     pub fn of(dirs: Vec<MemberDir>) -> Result<Self, Error> {
         check_identities(&dirs)?;
         // The longest log among those that know the most.
@@ -100,7 +90,7 @@ impl Recovery {
         Ok(recovery)
     }
 
-    /// Each log must hold what another one says is committed, as far as it reaches.
+    /// The chosen log must agree with every directory at that directory's commit index.
     fn check_agreement(&self) -> Result<(), Error> {
         let Some(source) = self.dirs.get(self.source) else {
             return Ok(());
@@ -125,13 +115,11 @@ impl Recovery {
         Ok(())
     }
 
-    /// The cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.dirs.first().map_or(ClusterId(0), MemberDir::cluster)
     }
 
-    /// The directories.
     #[must_use]
     pub fn dirs(&self) -> &[MemberDir] {
         &self.dirs
@@ -149,13 +137,12 @@ impl Recovery {
         self.bound
     }
 
-    /// Why it does.
     #[must_use]
     pub fn basis(&self) -> &Basis {
         &self.basis
     }
 
-    /// What lies beyond the bound and may have been committed.
+    /// Entries beyond the bound that may have been committed.
     #[must_use]
     pub fn undetermined(&self) -> Vec<Undetermined> {
         let is_elected = matches!(self.basis, Basis::Elected { .. });
@@ -171,11 +158,7 @@ impl Recovery {
         .collect()
     }
 
-    /// Takes what is undetermined for committed, too: of several logs the one that would be elected
-    /// if nobody else had a better one.
-    ///
-    /// # Errors
-    /// If the logs contradict each other then.
+    /// Treats the undetermined entries of the best available log as committed.
     pub fn with_undetermined(mut self) -> Result<Self, Error> {
         if matches!(self.basis, Basis::Known { .. }) {
             let dirs = self.dirs.iter().enumerate();
@@ -189,9 +172,6 @@ impl Recovery {
     }
 
     /// The entries of one member's log that may have been committed.
-    ///
-    /// # Errors
-    /// If the log does not hold them.
     pub fn tail(
         &self,
         tail: Undetermined,
@@ -218,9 +198,6 @@ impl Recovery {
     }
 
     /// Makes sure that each directory is one of a member that the cluster still has.
-    ///
-    /// # Errors
-    /// [`Error::NotAMember`], or if a log cannot be read.
     pub fn check_members(&self) -> Result<(), Error> {
         let Some(source) = self.dirs.get(self.source) else {
             return Ok(());
@@ -231,7 +208,7 @@ impl Recovery {
         let (Some(known), Some(latest)) = (known, latest) else {
             return Ok(());
         };
-        // What was captured is committed, whoever captured it.
+        // A captured log holds only committed entries, so its owner does not matter.
         for dir in self.dirs.iter().filter(|dir| !dir.wal().is_captured()) {
             let member = dir.member();
             let mut members = known.members().chain(latest.members());
@@ -262,10 +239,6 @@ impl Recovery {
     }
 
     /// The entries that count after a checkpoint, in order.
-    ///
-    /// # Errors
-    /// If the checkpoint is of another history or ahead, the standby is not consistent there, or
-    /// entries after it are missing.
     pub fn after(&self, checkpoint: &Checkpoint) -> Result<CommittedEntries<'_>, Error> {
         let dir = self.dirs.get(self.source).ok_or(Error::NoDirectory)?;
         let (index, ours) = (checkpoint.index, checkpoint.term);
@@ -311,8 +284,8 @@ impl Recovery {
         Ok(CommittedEntries::new(&self.dirs, pieces, membership))
     }
 
-    /// From which directory each entry is taken: what the chosen log does not reach back to is
-    /// committed, and any other log that holds it as such will do.
+    /// Assigns entries to directories. Entries before the start of the chosen log come from any log
+    /// that holds them as committed.
     fn pieces(&self, first: RaftIndex) -> Result<Vec<Piece>, Error> {
         let mut pieces = Vec::new();
         let mut next = first;
@@ -350,11 +323,11 @@ impl Recovery {
         Ok(pieces)
     }
 
-    /// The members at a checkpoint: from a directory that can tell, with URLs; else only who they
-    /// are, from the checkpoint itself.
+    /// The members at a checkpoint: with URLs from a directory if possible, else only their ids
+    /// from the checkpoint.
     fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, Error> {
         for (at, dir) in self.dirs.iter().enumerate() {
-            // Remainder what it knows of, only the log that counts has nothing that was replaced.
+            // Beyond its commit index, only the chosen log is free of overwritten entries.
             if (dir.commit() >= checkpoint.index || at == self.source)
                 && let Some(membership) = dir.membership_at(checkpoint.index)?
             {

@@ -1,4 +1,4 @@
-//! `.snap` files: what a raft snapshot says of the cluster. The keys are not in them. Pure.
+//! `.snap` files, which hold the membership of a raft snapshot but no keys. Pure.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/snap/snapshotter.go`, `Read`.
@@ -12,23 +12,18 @@ use crate::etcd::member::Member;
 use crate::etcd::pb::{raftpb, storagepb};
 use crate::learner::{Membership, conf_state_to_raft};
 
-/// What a file's name says: `<term>-<index>.snap`, each in 16 hexadecimal digits.
+/// `<term>-<index>.snap` of the last entry, each in 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapName {
-    /// Term of the last entry.
     pub term: Term,
-    /// The last entry in the snapshot.
     pub index: RaftIndex,
 }
 
-/// The content of a `.snap` file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapFile {
     /// The last entry in the snapshot.
     pub index: RaftIndex,
-    /// Its term.
     pub term: Term,
-    /// Voters and learners.
     pub conf_state: raftpb::ConfState,
     /// The members, as the v2 store has them.
     pub members: Vec<Member>,
@@ -36,24 +31,14 @@ pub struct SnapFile {
     pub removed: Vec<MemberId>,
 }
 
-/// Why a file is no snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapError {
-    /// The bytes are no message.
     #[error("{0} does not decode: {1}")]
     Undecodable(&'static str, String),
-    /// The file holds nothing.
     #[error("it is empty")]
     Empty,
-    /// The bytes are not those that were written.
     #[error("checksum {computed:08x} instead of {stated:08x}")]
-    Checksum {
-        /// What the file says.
-        stated: u32,
-        /// What comes out.
-        computed: u32,
-    },
-    /// The name is of another snapshot.
+    Checksum { stated: u32, computed: u32 },
     #[error("it holds the snapshot of index {0}, term {1}")]
     OtherThanNamed(RaftIndex, Term),
     /// The tree of members cannot be read.
@@ -82,10 +67,6 @@ impl std::fmt::Display for SnapName {
 }
 
 impl SnapFile {
-    /// Reads a file of this name.
-    ///
-    /// # Errors
-    /// [`SnapError`].
     pub fn decode(name: SnapName, file: Bytes) -> Result<Self, SnapError> {
         let undecodable = |what: &'static str| {
             move |error: prost::DecodeError| SnapError::Undecodable(what, error.to_string())
@@ -115,7 +96,7 @@ impl SnapFile {
         })
     }
 
-    /// The members as of this snapshot. Who they are is what raft says; the tree adds the URLs.
+    /// The ids come from raft's configuration, the URLs from the v2 store.
     #[must_use]
     pub fn membership(&self) -> Membership {
         let state = &self.conf_state;

@@ -1,7 +1,7 @@
 //! The members inside a `.snap` file: a tree of etcd's v2 store in JSON. Pure.
 //!
-//! The tree may hold more than is wanted, keys of the v2 API above all. What is not wanted is
-//! passed over without being kept, at any depth.
+//! The tree may hold much more, above all keys of the v2 API. That is skipped without being kept in
+//! memory, at any depth.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v2store/store.go`, `membership/storev2.go`; from 3.6 on
@@ -17,7 +17,6 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 
-/// What the tree says of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tree {
     pub(super) members: Vec<Member>,
@@ -27,10 +26,7 @@ pub(super) struct Tree {
 /// No cluster has more members, present and removed.
 const MEMBERS_MAX: usize = 10_000;
 
-/// Reads the tree.
-///
-/// # Errors
-/// What is wrong with it, without any content.
+/// Errors never quote the content.
 pub(super) fn parse(json: &[u8]) -> Result<Tree, String> {
     // Positions only: the text of an error could quote a value.
     let failed = |error: serde_json::Error| {

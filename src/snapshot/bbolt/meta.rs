@@ -2,7 +2,6 @@
 
 use super::{Error, PageSource, u32_at, u64_at};
 
-/// What a meta page says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
     /// Bytes in a page, a power of two.
@@ -23,13 +22,9 @@ impl Meta {
         self.page_bytes.saturating_mul(self.high_water)
     }
 
-    /// The meta page that counts, checked.
+    /// The newer valid meta page.
     ///
-    /// Which of the two pages it stands on means nothing: saved snapshots have the newer one on
-    /// page 0.
-    ///
-    /// # Errors
-    /// If there is none, or what it says cannot be.
+    /// Either page can be the newer one: saved snapshots have it on page 0.
     ///
     /// # Source
     /// bbolt `db.go`, `getPageSize`, `mmap`, `meta`.
@@ -66,7 +61,6 @@ impl Meta {
         Ok(head(source, offset)?.and_then(|page| Self::parse(&page)))
     }
 
-    /// The meta page in these bytes; None if it is not a valid one.
     fn parse(page: &[u8; HEAD_BYTES]) -> Option<Self> {
         let is_valid = u32_at(page, 16)? == MAGIC
             && u32_at(page, 20)? == VERSION
@@ -82,8 +76,8 @@ impl Meta {
         (is_valid && is_size).then_some(meta)
     }
 
-    /// The begin of the meta page that says this, of a database whose freelist is on page
-    /// `freelist`. Transactions take the two pages in turn.
+    /// The head of a meta page, with the freelist on page `freelist`. Transactions alternate
+    /// between the two meta pages.
     pub(super) fn encode(&self, freelist: u64) -> Vec<u8> {
         let mut page = [self.txid % 2, META].map(u64::to_le_bytes).concat();
         let page_bytes = u32::try_from(self.page_bytes).unwrap_or_default();
@@ -112,7 +106,7 @@ impl Meta {
     }
 }
 
-/// The begin of the page at `offset`, as far as a meta page uses it; None after the file's end.
+/// The head of the page at `offset`; None beyond the end of the file.
 fn head<S: PageSource + ?Sized>(
     source: &S,
     offset: u64,

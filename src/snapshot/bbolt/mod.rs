@@ -5,15 +5,14 @@
 //! meta page --root page--> root bucket --name--> bucket --branch pages--> leaf pages --> elements
 //! ```
 //!
-//! - Only what the chosen meta page reaches is read. The freelist is never looked at: etcd on Linux
-//!   does not store it. Free pages hold stale content, so pages are never searched.
-//! - Every page and every element is checked before it is used, and no page is reached twice in one
-//!   pass over the file. So the work is bounded by the size of the file, and memory by the largest
-//!   logical page ([`PAGE_BYTES_MAX`]), one bit for each page, and what one level of a tree names:
-//!   about 40 bytes for each leaf page, 1 % of the file.
-//! - A tree is walked level by level, not by recursion. Leaf pages are visited either in the order
-//!   of their keys or in the order in which they lie in the file; the second reads a large file
-//!   once, from its begin to its end.
+//! - Only pages reachable from the meta page are read. The freelist is ignored: etcd on Linux does
+//!   not store it. Free pages hold stale content, so the file is never scanned.
+//! - Every page and element is checked before use, and no page is visited twice in one pass. So
+//!   work is bounded by the file size, and memory by the largest logical page ([`PAGE_BYTES_MAX`]),
+//!   one bit per page, and the index of one tree level: about 40 bytes per leaf page, 1 % of the
+//!   file.
+//! - A tree is walked level by level, without recursion. Leaves are visited in key order or in file
+//!   order; the latter reads a large file sequentially.
 //! - Deliberately absent: changes to a file, free pages, buckets inside buckets (etcd has none, so
 //!   they are refused), files of big-endian machines.
 //!
@@ -36,15 +35,10 @@ pub use reader::PAGE_BYTES_MAX;
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};
 pub use writer::{BucketWriter, Writer};
 
-/// The bytes of a file, read at any place.
+/// Random access to the bytes of a file.
 pub trait PageSource {
-    /// How many bytes there are.
     fn size(&self) -> u64;
 
-    /// Fills `buffer` with the bytes from `offset` on.
-    ///
-    /// # Errors
-    /// If they cannot be read or are not there.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 }
 
@@ -78,7 +72,6 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*bytes))
 }
 
-/// The eight bytes at `at`, as a number.
 fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     let bytes = bytes.get(at..)?.first_chunk()?;
     Some(u64::from_le_bytes(*bytes))

@@ -2,7 +2,6 @@
 
 use super::{Flaw, u32_at, u64_at};
 
-/// What a page of a tree is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Branch,
@@ -14,7 +13,7 @@ pub(super) enum Kind {
 pub(super) struct Header {
     pub(super) kind: Kind,
     pub(super) count: u16,
-    /// How many pages follow that belong to it.
+    /// The number of continuation pages.
     pub(super) overflow: u32,
 }
 
@@ -46,7 +45,7 @@ impl Header {
     }
 }
 
-/// The keys that a page may hold: those from the first on, below the second.
+/// The keys that a page may hold: `lower <= key < upper`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bounds<'a> {
     pub(super) lower: Option<&'a [u8]>,
@@ -100,7 +99,6 @@ impl<'a> Items<'a> {
         })
     }
 
-    /// The next element; None after the last.
     pub(super) fn next(&mut self) -> Result<Option<Item<'a>>, Flaw> {
         let index = self.next;
         if index == self.count {

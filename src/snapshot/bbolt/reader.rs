@@ -35,8 +35,7 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         self.source
     }
 
-    /// The header of page `id`, which is one of the database. `ahead`: the pages that will be read
-    /// next.
+    /// `id` must exist. `ahead` lists the pages that will be read next.
     pub(super) fn header(
         &mut self,
         id: u64,
@@ -68,7 +67,6 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         Ok((self.held(id, bytes), id.saturating_mul(self.page_bytes)))
     }
 
-    /// How many bytes a page with this header has.
     fn bytes_of(&self, header: Header) -> u64 {
         (u64::from(header.overflow) + 1).saturating_mul(self.page_bytes)
     }
@@ -122,7 +120,7 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
 }
 
 const RUN_BYTES_MAX: u64 = 1 << 20;
-/// Reading on costs less than a second read.
+/// Reading across a gap this small is cheaper than a second read.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// A buffer that grew beyond this for one long page is let go after it.
+/// A buffer that grew beyond this for one long page is freed afterwards.
 const BUFFER_BYTES_KEPT: usize = 16 << 20;

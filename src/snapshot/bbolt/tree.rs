@@ -1,4 +1,4 @@
-//! The trees of pages that buckets are, walked level by level.
+//! Walks the page trees of buckets, level by level.
 
 use super::page::{Bounds, HEADER_BYTES, Header, Item, Items, Kind};
 use super::reader::Reader;
@@ -8,23 +8,19 @@ use super::{Error, Flaw, Meta, PageSource, u64_at};
 /// More levels than any tree has: a branch page has at least two children wherever bbolt wrote it.
 pub(super) const DEPTH_MAX: usize = 32;
 
-/// A bbolt database.
 #[derive(Debug)]
 pub struct Database<S> {
     source: S,
     meta: Meta,
 }
 
-/// A top-level bucket with its name.
 #[derive(Debug)]
 pub struct NamedBucket {
-    /// Its name.
     pub name: Box<[u8]>,
-    /// Where its content lies.
     pub bucket: Bucket,
 }
 
-/// Where a bucket's content lies. It can be walked once.
+/// The location of a bucket's content. It can be walked once.
 #[derive(Debug)]
 pub struct Bucket(Place);
 
@@ -36,47 +32,35 @@ enum Place {
     Inline { page: u64, at: u64, bytes: usize },
 }
 
-/// A key and its value in a bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Element<'a> {
-    /// The key.
     pub key: &'a [u8],
-    /// The value.
     pub value: &'a [u8],
     /// Where in the file the value begins.
     pub value_at: u64,
 }
 
-/// In which order the elements of a bucket are visited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Ascending by key.
     Key,
-    /// As they lie in the file, which is the quickest way to read a large bucket. Elements that lie
-    /// in one page ascend by key.
+    /// File order, the fastest for a large bucket. Elements of one page still ascend by key.
     File,
 }
 
 impl<S: PageSource> Database<S> {
     /// Reads and checks the meta pages.
-    ///
-    /// # Errors
-    /// If it is no bbolt database, or cut short.
     pub fn open(source: S) -> Result<Self, Error> {
         let meta = Meta::choose(&source)?;
         Ok(Self { source, meta })
     }
 
-    /// What the meta page says.
     #[must_use]
     pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// The top-level buckets, ascending by name, and what walks them.
-    ///
-    /// # Errors
-    /// If a page of the bucket of buckets is damaged.
+    /// The top-level buckets, ascending by name, and a walker for them.
     pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), Error> {
         let Meta {
             page_bytes,
@@ -106,7 +90,6 @@ impl<S: PageSource> Database<S> {
 }
 
 impl Place {
-    /// What the value of a bucket says.
     fn parse(found: &Found<'_>) -> Result<Self, Flaw> {
         let value = found.item.value;
         let bad_length = Flaw::BucketLength(found.item.index, value.len());
@@ -134,7 +117,7 @@ pub struct Walker<'a, S> {
 /// An element of a leaf, and where it was found.
 struct Found<'a> {
     page: u64,
-    /// Where in the file the page begins, be it one inside a bucket's value.
+    /// File offset of the page, which may be inline in a bucket's value.
     at: u64,
     item: Item<'a>,
 }
@@ -146,10 +129,7 @@ impl Found<'_> {
 }
 
 impl<S: PageSource> Walker<'_, S> {
-    /// Hands every element of the bucket to `visit`.
-    ///
-    /// # Errors
-    /// The first error of `visit`, or if a page of the bucket is damaged.
+    /// Stops at the first error of `visit`.
     pub fn walk<E: From<Error>>(
         &mut self,
         bucket: Bucket,
@@ -279,12 +259,12 @@ impl<S: PageSource> Walker<'_, S> {
 #[derive(Debug, Default)]
 struct Level {
     pages: Vec<LevelPage>,
-    /// The keys that stand between the pages, one after the other, and where each ends.
+    /// The separator keys, concatenated, and the end of each.
     keys: Vec<u8>,
     ends: Vec<usize>,
 }
 
-/// A page, and the places of its bounds among the keys of its level.
+/// A page, and the indexes of its bounds among the keys of its level.
 #[derive(Clone, Copy, Debug)]
 struct LevelPage {
     id: u64,
@@ -358,7 +338,6 @@ fn as_offset(size: usize) -> u64 {
     u64::try_from(size).unwrap_or(u64::MAX)
 }
 
-/// No place of a key.
 const UNBOUNDED: u32 = u32::MAX;
-/// What stands before the page in the value of an inline bucket.
+/// The bucket header, which precedes the page of an inline bucket.
 const BUCKET_BYTES: usize = 16;

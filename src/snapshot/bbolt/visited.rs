@@ -7,7 +7,7 @@ pub(super) struct Visited {
 }
 
 impl Visited {
-    /// For a database of `pages` pages, which a file of that length was found to have.
+    /// `pages` must have been checked against the length of the file.
     pub(super) fn new(pages: u64) -> Self {
         let words = usize::try_from(pages.div_ceil(64)).unwrap_or(usize::MAX);
         Self {

@@ -21,7 +21,6 @@ use std::io::{self, Seek, SeekFrom, Write};
 use super::meta::Meta;
 use super::page::{BRANCH, BUCKET, ELEMENT_BYTES, HEADER_BYTES, KEY_BYTES_MAX, LEAF};
 
-/// A database that is being written.
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
@@ -40,11 +39,8 @@ pub struct BucketWriter<'a, W> {
 
 impl<W: Write + Seek> Writer<W> {
     /// A database without buckets, from the beginning of `out` on.
-    ///
-    /// # Errors
-    /// If `out` cannot be written.
     pub fn new(mut out: W) -> io::Result<Self> {
-        // What the meta pages say is known at the end.
+        // The meta pages are filled in at the end.
         out.write_all(&[0; 2 * PAGE_BYTES])?;
         out.write_all(&padded(header(FREELIST_PAGE, FREELIST, 0, 0)))?;
         Ok(Self {
@@ -54,7 +50,6 @@ impl<W: Write + Seek> Writer<W> {
         })
     }
 
-    /// Begins a bucket.
     pub fn bucket(&mut self, name: &str) -> BucketWriter<'_, W> {
         BucketWriter {
             writer: self,
@@ -63,10 +58,7 @@ impl<W: Write + Seek> Writer<W> {
         }
     }
 
-    /// Writes what names the buckets, and returns what the database was written to.
-    ///
-    /// # Errors
-    /// If that cannot be written.
+    /// Writes the root bucket and the meta pages.
     pub fn finish(mut self) -> io::Result<W> {
         let mut tree = Tree::new(BUCKET);
         for (name, root) in std::mem::take(&mut self.buckets) {
@@ -90,7 +82,7 @@ impl<W: Write + Seek> Writer<W> {
         Ok(self.out)
     }
 
-    /// Writes a page, with as many more as it takes, and returns its number.
+    /// Writes a page with its overflow pages, and returns its number.
     fn write(&mut self, node: &Node, kind: u16, flags: u32) -> io::Result<u64> {
         let id = self.next_page;
         let bytes = node.bytes();
@@ -121,19 +113,11 @@ impl<W: Write + Seek> Writer<W> {
 }
 
 impl<W: Write + Seek> BucketWriter<'_, W> {
-    /// Adds a key, which must be above all before it.
-    ///
-    /// # Errors
-    /// [`io::ErrorKind::InvalidInput`] for a key or a value that the bucket cannot hold at this
-    /// place; others if the database cannot be written.
+    /// Keys must ascend. An invalid key or value is [`io::ErrorKind::InvalidInput`].
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.tree.put(self.writer, key, value)
     }
 
-    /// Writes what is left of the bucket.
-    ///
-    /// # Errors
-    /// If the database cannot be written.
     pub fn finish(self) -> io::Result<()> {
         let root = self.tree.finish(self.writer)?;
         self.writer.buckets.insert(self.name, root);
@@ -298,7 +282,6 @@ fn header(id: u64, kind: u16, count: u16, overflow: u32) -> Vec<u8> {
     [&id[..], &both, &overflow].concat()
 }
 
-/// A whole page that begins so.
 fn padded(mut page: Vec<u8>) -> Vec<u8> {
     page.resize(PAGE_BYTES, 0);
     page

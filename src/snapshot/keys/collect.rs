@@ -11,20 +11,18 @@ use super::{LiveKeys, ValueAt};
 use crate::etcd::ids::Revision;
 use crate::snapshot::store::{Flaw, Record, RecordKey};
 
-/// Collects records.
 #[derive(Debug)]
 pub(in crate::snapshot) struct Collector {
     rows: Rows,
     table: HashTable<Slot>,
-    /// A keyed hash, since whoever can write to the primary chooses the keys.
+    /// A keyed hash, since the primary's clients choose the keys.
     hasher: RandomState,
     compact_revision: Revision,
     deletions: Vec<Touch>,
     creations: Vec<Touch>,
 }
 
-/// Where the row of a name is. The hash of the name stands beside it, so that a table that grows
-/// need not read all names again.
+/// The row of a key. The hash is stored too, so that growing the table rereads no keys.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     hash: u32,
@@ -50,7 +48,6 @@ struct Touch {
 pub type Reputs = Vec<(Revision, Box<[u8]>)>;
 
 impl Collector {
-    /// For a database with this compact revision.
     #[must_use]
     pub(in crate::snapshot) fn new(compact_revision: Revision) -> Self {
         Self {
@@ -63,10 +60,7 @@ impl Collector {
         }
     }
 
-    /// Takes a record that names a key. `value`: where in the file its value lies.
-    ///
-    /// # Errors
-    /// What no etcd writes.
+    /// `value` is the location of the record's value in the file.
     pub(in crate::snapshot) fn take(
         &mut self,
         at: RecordKey,
@@ -110,7 +104,7 @@ impl Collector {
         Ok(())
     }
 
-    /// The place of the key, which holds the row unless a newer one was there.
+    /// Stores the row unless the key has a newer one, and returns the key's row number.
     fn keep_newest(&mut self, name: &[u8], row: Row) -> Result<u32, Flaw> {
         let [.., a, b, c, d] = self.hasher.hash_one(name).to_le_bytes();
         let slot = Slot {
@@ -137,7 +131,7 @@ impl Collector {
         Ok(known.row)
     }
 
-    /// All live keys, and what was deleted and put again above the compact revision.
+    /// The live keys, and the keys deleted and put again above the compact revision.
     #[must_use]
     pub(in crate::snapshot) fn finish(mut self) -> (LiveKeys, Reputs) {
         drop(self.table);

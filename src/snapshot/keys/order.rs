@@ -1,8 +1,8 @@
-//! Sorts many keys with long common beginnings.
+//! Sorts many keys with long common prefixes.
 //!
-//! Comparing two keys reads both from far apart in memory, and reads what they have in common over
-//! and over. So keys are sorted by eight bytes at a time: these are fetched once for each key of a
-//! group that agrees on all bytes before, and then the group falls into smaller ones.
+//! Comparing two keys misses the cache for both, and rereads their common prefix. So keys are
+//! sorted eight bytes at a time: these are fetched once for each key of a group that shares the
+//! bytes before them, and the group then splits.
 
 /// The places `0..count` by their names, which are all different.
 pub(super) fn sorted<'a>(count: u32, name: impl Fn(u32) -> &'a [u8]) -> Vec<u32> {

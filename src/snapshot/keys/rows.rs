@@ -1,4 +1,4 @@
-//! Keys and what is known of them, packed.
+//! Keys and their metadata, packed.
 
 use super::{LiveKey, ValueAt};
 use crate::etcd::ids::{LeaseId, Revision};
@@ -65,7 +65,6 @@ impl Rows {
         start..next.map_or(self.names.len(), |row| row.name_at)
     }
 
-    /// The live key of a row.
     pub(super) fn live(&self, place: u32) -> Option<LiveKey<'_>> {
         let row = self.rows.get(usize::try_from(place).ok()?)?;
         Some(LiveKey {

@@ -7,13 +7,7 @@ use crate::etcd::secret::Secret;
 use crate::etcd::wire::Fields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
-/// Reads a user and its name.
-///
-/// The hash is the one that the member whose file it is stored: of a password that an entry of 3.4
-/// set, each member has another one.
-///
-/// # Errors
-/// If it is none.
+/// The hash is specific to this member if an entry of 3.4 set the password.
 pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, User), Flaw> {
     let mut name: &[u8] = b"";
     let mut hash: &[u8] = b"";
@@ -60,10 +54,7 @@ fn options(options: &[u8]) -> Result<Login, Flaw> {
     Ok(login)
 }
 
-/// Reads a role and its name. Its permissions are in the order that etcd keeps them in.
-///
-/// # Errors
-/// If it is none.
+/// Permissions stay in etcd's order.
 pub(in crate::snapshot) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), Flaw> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();

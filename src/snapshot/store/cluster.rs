@@ -6,13 +6,8 @@ use super::{Flaw, text};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::{Member, list};
 
-/// Reads a member.
-///
-/// Who may be believed depends on the release: 3.5.1 to 3.5.19 never store a change of a member,
-/// and what `snapshot restore` leaves differs.
-///
-/// # Errors
-/// If it is none.
+/// The record can be stale: 3.5.1 to 3.5.19 never store a change of a member, and `snapshot
+/// restore` leaves different records in different releases.
 pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Flaw> {
     let member: Member = serde_json::from_slice(value).map_err(Flaw::Json)?;
     if member_id(key)? != member.id {
@@ -21,10 +16,6 @@ pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Fl
     Ok(member)
 }
 
-/// Reads the id of a member that was removed.
-///
-/// # Errors
-/// If it is none.
 pub(in crate::snapshot) fn removed_member(key: &[u8]) -> Result<MemberId, Flaw> {
     member_id(key)
 }
@@ -34,42 +25,32 @@ fn member_id(key: &[u8]) -> Result<MemberId, Flaw> {
     MemberId::parse_hex(&digits).ok_or(Flaw::Unknown("its key is no member id"))
 }
 
-/// Who votes, as raft was last told. After `snapshot restore` it still names the members of the
-/// cluster that the snapshot was taken from.
+/// raft's last configuration. After `snapshot restore` it still names the members of the source
+/// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConfState {
-    /// Those who vote.
     #[serde(deserialize_with = "list")]
     pub voters: Vec<MemberId>,
-    /// Those who do not.
     #[serde(deserialize_with = "list")]
     pub learners: Vec<MemberId>,
-    /// Those who also vote during a joint change, which etcd never makes.
+    /// This and the following fields are for joint consensus, which etcd never uses.
     #[serde(deserialize_with = "list")]
     pub voters_outgoing: Vec<MemberId>,
-    /// Those who become learners after one.
     #[serde(deserialize_with = "list")]
     pub learners_next: Vec<MemberId>,
-    /// Whether a joint change ends by itself.
     pub auto_leave: bool,
 }
 
-/// Reads a conf state.
-///
-/// # Errors
-/// If it is none.
 pub(in crate::snapshot) fn conf_state(value: &[u8]) -> Result<ConfState, Flaw> {
     serde_json::from_slice(value).map_err(Flaw::Json)
 }
 
-/// A downgrade of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downgrade {
     /// The release that it goes to; empty once it is done.
     #[serde(default, rename = "target-version")]
     pub target: String,
-    /// It is under way.
     #[serde(default, rename = "enabled")]
     pub is_enabled: bool,
 }

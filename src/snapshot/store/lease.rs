@@ -4,21 +4,15 @@ use super::{Flaw, number, open_enum, signed, u64_be};
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::etcd::wire::Fields;
 
-/// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
     pub id: LeaseId,
-    /// The TTL in seconds that it was granted.
+    /// As granted, in seconds.
     pub ttl: i64,
-    /// What was left of it in seconds at its last checkpoint; 0 without one.
+    /// Seconds left at its last checkpoint; 0 without one.
     pub remaining: i64,
 }
 
-/// Reads a lease.
-///
-/// # Errors
-/// If it is none.
 pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<Lease, Flaw> {
     let id = u64_be("the key of a lease", key)?.cast_signed();
     let mut found = Lease {
@@ -46,9 +40,6 @@ pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<Lease, Flaw
 
 /// Reads an alarm, which its key alone names: the member it was raised for, and 1 for no space, 2
 /// for corrupt.
-///
-/// # Errors
-/// If it is none.
 pub(in crate::snapshot) fn alarm(key: &[u8], value: &[u8]) -> Result<(MemberId, i32), Flaw> {
     let (mut member, mut kind) = (MemberId(0), 0);
     let mut fields = Fields::of(key);

@@ -1,4 +1,4 @@
-//! The values of bucket `key`: what a revision wrote.
+//! The values of bucket `key`: versions of keys.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,11 +11,8 @@ use crate::etcd::wire::Fields;
 /// A stored key with everything but its value. Of a tombstone only the key is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::snapshot) struct Record<'a> {
-    /// The key.
     pub(in crate::snapshot) key: &'a [u8],
-    /// The revision that created it.
     pub(in crate::snapshot) created: Revision,
-    /// The revision that last wrote it.
     pub(in crate::snapshot) modified: Revision,
     /// How often it was written since it was created, from 1.
     pub(in crate::snapshot) version: i64,
@@ -23,15 +20,10 @@ pub(in crate::snapshot) struct Record<'a> {
     pub(in crate::snapshot) lease: LeaseId,
     /// Where in the record its value begins.
     pub(in crate::snapshot) value_at: usize,
-    /// How long its value is.
     pub(in crate::snapshot) value_bytes: usize,
 }
 
 impl<'a> Record<'a> {
-    /// Reads a record.
-    ///
-    /// # Errors
-    /// If it is none.
     pub(in crate::snapshot) fn decode(record: &'a [u8]) -> Result<Self, Flaw> {
         let mut found = Self::default();
         let mut fields = Fields::of(record);
@@ -53,10 +45,7 @@ impl<'a> Record<'a> {
         Ok(found)
     }
 
-    /// Checks a put against the revision that its record stands under.
-    ///
-    /// # Errors
-    /// What no etcd writes.
+    /// Checks a put against the revision in its record's key.
     pub(in crate::snapshot) fn check_put(&self, main: Revision) -> Result<(), Flaw> {
         if self.key.is_empty() {
             return Err(Flaw::Unknown("it is a put without a key"));
@@ -75,9 +64,6 @@ impl<'a> Record<'a> {
 }
 
 /// A record without the lease that its key was put with.
-///
-/// # Errors
-/// If it is none.
 pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Flaw> {
     let mut kept = Vec::with_capacity(record.len());
     let mut fields = Fields::of(record);

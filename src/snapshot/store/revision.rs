@@ -6,19 +6,14 @@ use crate::etcd::ids::Revision;
 /// Which change of the keyspace a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::snapshot) struct RecordKey {
-    /// The revision that made it.
     pub(in crate::snapshot) main: Revision,
     /// Its place among the changes of that revision, from 0.
     pub(in crate::snapshot) sub: u32,
-    /// It deleted a key.
     pub(in crate::snapshot) is_tombstone: bool,
 }
 
 impl RecordKey {
     /// Reads the 17 bytes of a put or the 18 of a tombstone.
-    ///
-    /// # Errors
-    /// If it is neither.
     ///
     /// # Source
     /// etcd `server/storage/mvcc/revision.go`, `BytesToBucketKey`.
@@ -31,7 +26,7 @@ impl RecordKey {
             [_, _, ..] => return Err(length(key)),
         };
         let (main, sub) = parse(revision).ok_or_else(|| length(key))??;
-        // A revision changes less keys than there are, or than a request has operations.
+        // Bounded by the number of keys, or of operations in a request.
         let sub = u32::try_from(sub).map_err(|_| Flaw::Range("its sub revision"))?;
         Ok(Self {
             main,
@@ -46,10 +41,7 @@ impl RecordKey {
         [&main.0.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
     }
 
-    /// Reads the revision that stands in a value of bucket `meta`.
-    ///
-    /// # Errors
-    /// If it is none.
+    /// Parses a revision in a value of bucket `meta`.
     pub(in crate::snapshot) fn parse_main(value: &[u8]) -> Result<Revision, Flaw> {
         let (main, _) = parse(value).ok_or_else(|| length(value))??;
         Ok(main)

@@ -19,7 +19,6 @@ use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use Hash::{Sha256, Sha384, Sha512};
 
-/// Why a signature is not accepted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::tls) enum Error {
     #[error("the signature was not made with its key")]
