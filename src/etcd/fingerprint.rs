@@ -8,8 +8,7 @@ pub struct Fingerprint(pub u64);
 impl Fingerprint {
     #[must_use]
     pub fn of(data: &[u8]) -> Self {
-        let length = u64::try_from(data.len()).unwrap_or(u64::MAX);
-        Self((length << 32) | u64::from(crc32c::crc32c(data)))
+        Self(((data.len() as u64) << 32) | u64::from(crc32c::crc32c(data)))
     }
 }
 

@@ -88,7 +88,7 @@ pub fn as_text<S: serde::Serializer>(
     serializer.collect_str(id)
 }
 
-fn parse_hex(text: &str) -> Option<u64> {
+pub(crate) fn parse_hex(text: &str) -> Option<u64> {
     if text.is_empty() || text.len() > 16 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }

@@ -5,127 +5,51 @@
 
 use std::fmt;
 
-/// Raft messages and entries as etcd members exchange them.
-pub mod raftpb {
-    #![allow(
-        missing_docs,
-        unused_qualifications,
-        clippy::all,
-        clippy::pedantic,
-        clippy::restriction
-    )]
-    include!(concat!(env!("OUT_DIR"), "/raftpb.rs"));
+macro_rules! generated {
+    ($name:ident, $doc:literal) => {
+        #[doc = $doc]
+        #[allow(
+            unused_qualifications,
+            clippy::all,
+            clippy::pedantic,
+            clippy::restriction
+        )]
+        pub mod $name {
+            include!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".rs"));
+        }
+    };
 }
 
-/// Requests inside log entries.
-pub mod etcdpb {
-    #![allow(
-        missing_docs,
-        unused_qualifications,
-        clippy::all,
-        clippy::pedantic,
-        clippy::restriction
-    )]
-    include!(concat!(env!("OUT_DIR"), "/etcdpb.rs"));
+generated!(raftpb, "Raft messages and entries.");
+generated!(etcdpb, "Requests inside log entries.");
+generated!(storagepb, "Records of the WAL, `.snap` files and database.");
+generated!(checkpointpb, "The checkpoint record.");
+generated!(ledgerpb, "The records of the ledger.");
+
+/// A `Debug` that prints only the listed fields, and the length of the field after `len`.
+macro_rules! redacted {
+    ($module:ident::$name:ident { $($field:ident),* } $(len $hidden:ident)?) => {
+        impl fmt::Debug for $module::$name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name))
+                    $(.field(stringify!($field).trim_start_matches("r#"), &self.$field))*
+                    $(.field(concat!(stringify!($hidden), "_bytes"), &self.$hidden.len()))?
+                    .finish_non_exhaustive()
+            }
+        }
+    };
 }
 
-/// Records of the write-ahead log, of `.snap` files and of the database.
-pub mod storagepb {
-    #![allow(
-        missing_docs,
-        unused_qualifications,
-        clippy::all,
-        clippy::pedantic,
-        clippy::restriction
-    )]
-    include!(concat!(env!("OUT_DIR"), "/storagepb.rs"));
-}
-
-/// The checkpoint record.
-pub mod checkpointpb {
-    #![allow(
-        missing_docs,
-        unused_qualifications,
-        clippy::all,
-        clippy::pedantic,
-        clippy::restriction
-    )]
-    include!(concat!(env!("OUT_DIR"), "/checkpointpb.rs"));
-}
-
-/// The records of the ledger.
-pub mod ledgerpb {
-    #![allow(
-        missing_docs,
-        unused_qualifications,
-        clippy::all,
-        clippy::pedantic,
-        clippy::restriction
-    )]
-    include!(concat!(env!("OUT_DIR"), "/ledgerpb.rs"));
-}
-
-impl fmt::Debug for raftpb::Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Entry")
-            .field("type", &self.r#type)
-            .field("term", &self.term)
-            .field("index", &self.index)
-            .field("data_bytes", &self.data.len())
-            .finish()
-    }
-}
-
-impl fmt::Debug for raftpb::Snapshot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshot")
-            .field("metadata", &self.metadata)
-            .field("data_bytes", &self.data.len())
-            .finish()
-    }
-}
-
-impl fmt::Debug for storagepb::Record {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Record")
-            .field("type", &self.r#type)
-            .field("crc", &self.crc)
-            .field("data_bytes", &self.data.len())
-            .finish()
-    }
-}
-
-impl fmt::Debug for storagepb::SnapFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapFile")
-            .field("crc", &self.crc)
-            .field("data_bytes", &self.data.len())
-            .finish()
-    }
-}
-
-impl fmt::Debug for storagepb::KeyValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyValue")
-            .field("key", &self.key)
-            .field("mod_revision", &self.mod_revision)
-            .field("value_bytes", &self.value.len())
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for etcdpb::PutRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PutRequest")
-            .field("key", &self.key)
-            .field("value_bytes", &self.value.len())
-            .field("lease", &self.lease)
-            .field("prev_kv", &self.prev_kv)
-            .field("ignore_value", &self.ignore_value)
-            .field("ignore_lease", &self.ignore_lease)
-            .finish()
-    }
-}
+redacted!(raftpb::Entry { r#type, term, index } len data);
+redacted!(raftpb::Snapshot { metadata } len data);
+redacted!(storagepb::Record { r#type, crc } len data);
+redacted!(storagepb::SnapFile { crc } len data);
+redacted!(storagepb::KeyValue { key, mod_revision } len value);
+redacted!(etcdpb::PutRequest { key, lease, prev_kv, ignore_value, ignore_lease } len value);
+redacted!(etcdpb::AuthenticateRequest { name });
+redacted!(etcdpb::AuthenticateResponse {});
+redacted!(etcdpb::AuthUserAddRequest { name, options });
+redacted!(etcdpb::AuthUserChangePasswordRequest { name });
 
 impl fmt::Debug for etcdpb::Compare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -146,37 +70,5 @@ impl fmt::Debug for etcdpb::Compare {
             None => shown.field("operand", &"none"),
         };
         shown.field("range_end", &self.range_end).finish()
-    }
-}
-
-impl fmt::Debug for etcdpb::AuthenticateRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthenticateRequest")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for etcdpb::AuthenticateResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthenticateResponse")
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for etcdpb::AuthUserAddRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthUserAddRequest")
-            .field("name", &self.name)
-            .field("options", &self.options)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for etcdpb::AuthUserChangePasswordRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthUserChangePasswordRequest")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
     }
 }

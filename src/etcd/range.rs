@@ -27,10 +27,7 @@ impl KeyRange {
             return Some(Self::single(key));
         }
         if range_end.as_ref() == [0] {
-            return Some(Self {
-                start: key.clone(),
-                end: None,
-            });
+            return Some(Self::from(key.clone()));
         }
         Self::between(key.clone(), range_end.clone())
     }
@@ -71,10 +68,7 @@ impl KeyRange {
                 };
             }
         }
-        Self {
-            start: prefix.clone(),
-            end: None,
-        }
+        Self::from(prefix.clone())
     }
 
     #[must_use]
@@ -139,12 +133,7 @@ impl KeyRange {
             return vec![self.clone()];
         }
         let mut parts = Vec::new();
-        if self.start < hole.start {
-            parts.push(Self {
-                start: self.start.clone(),
-                end: Some(hole.start.clone()),
-            });
-        }
+        parts.extend(Self::between(self.start.clone(), hole.start.clone()));
         if let Some(hole_end) = &hole.end
             && self.end.as_ref().is_none_or(|end| hole_end < end)
         {
@@ -174,8 +163,8 @@ impl KeyRange {
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = self
             .end
-            .as_ref()
-            .map_or(Bound::Unbounded, |end| Bound::Excluded(end.as_ref()));
+            .as_deref()
+            .map_or(Bound::Unbounded, Bound::Excluded);
         (Bound::Included(self.start.as_ref()), end)
     }
 
@@ -215,10 +204,7 @@ impl std::fmt::Debug for KeyRange {
 
 /// The key right after `key`.
 fn successor(key: &Bytes) -> Bytes {
-    let mut next = Vec::with_capacity(key.len() + 1);
-    next.extend_from_slice(key);
-    next.push(0);
-    next.into()
+    [key.as_ref(), &[0]].concat().into()
 }
 
 #[cfg(test)]

@@ -80,7 +80,8 @@ impl Learner {
             return;
         };
         let durable = buffer.node.durable();
-        if let Some(snapshot) = self.covered.take_if(|snapshot| snapshot.index() <= durable) {
+        let is_durable = |snapshot: &mut Received| snapshot.offer().index <= durable;
+        if let Some(snapshot) = self.covered.take_if(is_durable) {
             snapshot.installed();
         }
     }
@@ -125,7 +126,7 @@ impl Learner {
         for snapshot in self.waits() {
             let wait = Wait {
                 lasted: now.saturating_duration_since(snapshot.began()),
-                database_bytes: snapshot.database().bytes(),
+                database_bytes: snapshot.database.bytes(),
                 // A leader that is answered would send it again at once.
                 is_answered: self.covered.as_ref() == Some(snapshot),
             };

@@ -1,9 +1,11 @@
 //! The learner's output, in the order of the primary's log.
 
+use std::sync::Arc;
+
 use tokio::sync::oneshot;
 
 use super::log::Cut;
-use crate::peer::snapshot::Database;
+use crate::peer::snapshot::SpoolFile;
 use crate::pipeline::CommittedEntry;
 
 #[derive(Debug)]
@@ -14,7 +16,7 @@ pub enum Delivery {
     /// The leader has compacted entries that we lack. The standby must become a copy of this
     /// database; entries continue from there.
     Snapshot {
-        database: Database,
+        database: Arc<SpoolFile>,
         at: Cut,
         installed: Installed,
     },

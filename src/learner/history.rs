@@ -135,8 +135,7 @@ impl Doubts {
         }
         let is_over = |(_, last): &mut (_, Instant)| now - *last >= LATE_MAX;
         let _over = self.lower_term.take_if(is_over);
-        let end = message.entries.last().map_or(message.index, |e| e.index);
-        let last = RaftIndex(end.max(message.commit));
+        let last = RaftIndex(message.last_index().max(message.commit));
         if last >= applied {
             self.shorter_log = None;
         } else if message.r#type == MessageKind::App.number()

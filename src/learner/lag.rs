@@ -41,13 +41,8 @@ impl LagClock {
 
     pub(crate) fn release(&mut self, durable: RaftIndex) {
         self.durable = durable;
-        while self
-            .passed
-            .front()
-            .is_some_and(|(index, _)| *index <= durable)
-        {
-            self.passed.pop_front();
-        }
+        let passed = self.passed.partition_point(|(index, _)| *index <= durable);
+        self.passed.drain(..passed);
     }
 
     /// Since when the oldest entry that the standby lacks is known to be committed.

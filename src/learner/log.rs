@@ -51,7 +51,7 @@ impl Log {
     }
 
     pub(crate) fn last(&self) -> RaftIndex {
-        self.terms.last()
+        self.terms.last
     }
 
     /// The term at `index`, also of entries long delivered; None before the cut and after the end.
@@ -71,26 +71,16 @@ impl Log {
                 "a gap in the log before index {index}"
             );
             self.terms.put(index, Term(entry.term));
-            while self
-                .entries
-                .back()
-                .is_some_and(|held| held.index >= entry.index)
-            {
-                self.entries.pop_back();
-            }
+            let kept = self.entries.partition_point(|held| held.index < index.0);
+            self.entries.truncate(kept);
             self.entries.push_back(entry);
         }
     }
 
     /// Drops the entries up to `index`, which have been delivered.
     pub(crate) fn release(&mut self, index: RaftIndex) {
-        while self
-            .entries
-            .front()
-            .is_some_and(|held| held.index <= index.0)
-        {
-            self.entries.pop_front();
-        }
+        let delivered = self.entries.partition_point(|held| held.index <= index.0);
+        self.entries.drain(..delivered);
     }
 }
 
@@ -164,10 +154,6 @@ impl Terms {
             runs: vec![(index, term)],
             last: index,
         }
-    }
-
-    fn last(&self) -> RaftIndex {
-        self.last
     }
 
     /// None before the cut and after the last entry.

@@ -261,6 +261,11 @@ pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     }
 }
 
+/// Decodes the data of a conf change entry.
+pub fn conf_change(index: RaftIndex, data: bytes::Bytes) -> Result<raftpb::ConfChange, Error> {
+    prost::Message::decode(data).map_err(|_| Error::Bytes { index })
+}
+
 fn parse(index: RaftIndex, change: &raftpb::ConfChange) -> Result<Context, Error> {
     serde_json::from_slice(&change.context).map_err(|_| Error::Context { index })
 }

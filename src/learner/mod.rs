@@ -56,7 +56,7 @@ pub use delivery::{Delivery, Installed};
 pub use error::Error;
 pub use history::{NewHistory, of_members};
 pub use log::Cut;
-pub use membership::{Error as MembershipError, MemberChange, Membership};
+pub use membership::{Error as MembershipError, MemberChange, Membership, conf_change};
 pub use node::{Event, Node, Offered};
 pub use receive::{Counts, ReceiveBuffer};
 pub use task::{Channels, End, Learner};

@@ -42,10 +42,9 @@ pub enum Event {
     Members(RaftIndex, MemberChange),
 }
 
-#[derive(Debug)]
 pub struct Node {
     us: MemberId,
-    raw: Debugless<RawNode<Log>>,
+    raw: RawNode<Log>,
     gate: AckGate,
     membership: Membership,
     overlap: Overlap,
@@ -58,12 +57,10 @@ pub struct Node {
     events: VecDeque<Event>,
 }
 
-/// `RawNode` has no `Debug` of its own.
-struct Debugless<T>(T);
-
-impl<T> std::fmt::Debug for Debugless<T> {
+/// `RawNode` has no `Debug`.
+impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("..")
+        f.debug_struct("Node").finish_non_exhaustive()
     }
 }
 
@@ -100,7 +97,7 @@ impl Node {
             .map_err(|error| raft_error("its configuration", &error))?;
         Ok(Self {
             us,
-            raw: Debugless(raw),
+            raw,
             gate: AckGate::new(durable),
             membership,
             overlap,
@@ -121,7 +118,7 @@ impl Node {
     /// The last index known to be committed and held here.
     #[must_use]
     pub fn committed(&self) -> RaftIndex {
-        RaftIndex(self.raw.0.raft.raft_log.committed)
+        RaftIndex(self.raw.raft.raft_log.committed)
     }
 
     /// The highest commit index of any leader; it may be beyond our log.
@@ -160,19 +157,15 @@ impl Node {
     /// The current leader, if one was heard, and the current term.
     #[must_use]
     pub fn leader(&self) -> (Option<MemberId>, Term) {
-        let term = Term(self.raw.0.raft.term);
-        (
-            self.leader
-                .filter(|(_, of)| *of == term)
-                .map(|(leader, _)| leader),
-            term,
-        )
+        let term = Term(self.raw.raft.term);
+        let current = self.leader.filter(|(_, of)| *of == term);
+        (current.map(|(leader, _)| leader), term)
     }
 
     /// Takes a well-formed append or a heartbeat; false if it was ignored as stale. After an error
     /// nothing may be sent to the primary.
     pub fn handle_message(&mut self, mut message: raftpb::Message) -> Result<bool, Error> {
-        if message.term < self.raw.0.raft.term {
+        if message.term < self.raw.raft.term {
             return Ok(false);
         }
         if message.r#type == MessageKind::Heartbeat.number() {
@@ -183,8 +176,7 @@ impl Node {
                 return Ok(true);
             }
             self.check_history(&message)?;
-            let last = message.entries.last();
-            self.shown = RaftIndex(last.map_or(message.index, |entry| entry.index));
+            self.shown = RaftIndex(message.last_index());
             cut_below(&mut message, self.committed());
         }
         self.leader_commit = self.leader_commit.max(RaftIndex(message.commit));
@@ -197,10 +189,10 @@ impl Node {
     /// After the installation, a node cut at the snapshot's index takes the same message again,
     /// which acknowledges it. After an error nothing may be sent to the primary.
     pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, Error> {
-        if message.term < self.raw.0.raft.term {
+        if message.term < self.raw.raft.term {
             return Ok(Offered::Stale);
         }
-        let (index, term) = snapshot_at(&message);
+        let Cut { index, term, .. } = cut_at(&message);
         self.check_snapshot(MemberId(message.from), index, term)?;
         if index > self.committed() {
             check_snapshot(self.us, &message)?;
@@ -218,7 +210,6 @@ impl Node {
         let (from, term) = (MemberId(message.from), Term(message.term));
         let raft_message = convert::to_raft(message)?;
         self.raw
-            .0
             .step(raft_message)
             .map_err(|error| raft_error("a message", &error))?;
         if self.leader != Some((from, term)) {
@@ -256,7 +247,7 @@ impl Node {
     }
 
     fn log(&self) -> &Log {
-        self.raw.0.store()
+        self.raw.store()
     }
 
     /// A heartbeat's commit index never exceeds the leader's match index for us. If it is beyond
@@ -325,12 +316,12 @@ impl Node {
 
     /// In the order that raft-rs requires: append entries, send messages, apply committed entries.
     fn drain_ready(&mut self) -> Result<(), Error> {
-        while self.raw.0.has_ready() {
-            let mut ready = self.raw.0.ready();
-            self.raw.0.mut_store().append(ready.take_entries());
+        while self.raw.has_ready() {
+            let mut ready = self.raw.ready();
+            self.raw.mut_store().append(ready.take_entries());
             let mut messages = ready.take_persisted_messages();
             let mut committed = ready.take_committed_entries();
-            let mut rest = self.raw.0.advance_append(ready);
+            let mut rest = self.raw.advance_append(ready);
             messages.extend(rest.take_messages());
             committed.extend(rest.take_committed_entries());
             for message in messages {
@@ -340,8 +331,8 @@ impl Node {
                 for entry in committed {
                     self.commit(entry)?;
                 }
-                self.raw.0.advance_apply_to(last);
-                self.raw.0.mut_store().release(RaftIndex(last));
+                self.raw.advance_apply_to(last);
+                self.raw.mut_store().release(RaftIndex(last));
             }
         }
         Ok(())
@@ -399,14 +390,12 @@ impl Node {
         index: RaftIndex,
         entry: &eraftpb::Entry,
     ) -> Result<Option<ConfState>, Error> {
-        let change = <raftpb::ConfChange as prost::Message>::decode(entry.data.clone())
-            .map_err(|_| membership::Error::Bytes { index })?;
+        let change = membership::conf_change(index, entry.data.clone())?;
         let effect = self.membership.apply(index, &change)?;
         let members = match effect.for_raft() {
             None => None,
             Some(change) => Some(
                 self.raw
-                    .0
                     .apply_conf_change(&change)
                     .map_err(|error| raft_error(&format!("conf change {index}"), &error))?,
             ),
@@ -419,10 +408,8 @@ impl Node {
 /// Can a node be cut at this snapshot? [`Node::handle_snapshot`] asks by itself; without a node it
 /// must be asked before the snapshot is installed.
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), Error> {
-    let metadata = message.snapshot.as_ref().and_then(|s| s.metadata.as_ref());
-    let group = metadata.and_then(|metadata| metadata.conf_state.as_ref());
-    let members = group.map(convert::conf_state_to_raft).unwrap_or_default();
-    let (leader, (index, _)) = (MemberId(message.from), snapshot_at(message));
+    let Cut { index, members, .. } = cut_at(message);
+    let leader = MemberId(message.from);
     if let Err(why) = membership::check(&members) {
         return Err(Error::SnapshotMembers { leader, index, why });
     }
@@ -432,10 +419,15 @@ pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<
     Ok(())
 }
 
-/// Index and term of the last entry that the snapshot covers.
-fn snapshot_at(message: &raftpb::Message) -> (RaftIndex, Term) {
-    let metadata = message.snapshot.as_ref().and_then(|s| s.metadata.as_ref());
-    metadata.map_or_else(Default::default, |m| (RaftIndex(m.index), Term(m.term)))
+/// Where the log is cut once the snapshot in this message is installed.
+pub(super) fn cut_at(message: &raftpb::Message) -> Cut {
+    let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
+    Cut {
+        index: RaftIndex(metadata.index),
+        term: Term(metadata.term),
+        fingerprint: None,
+        members: convert::conf_state_to_raft(&metadata.conf_state.unwrap_or_default()),
+    }
 }
 
 fn raft_error(what: &str, error: &raft::Error) -> Error {
@@ -451,11 +443,7 @@ fn raft_error(what: &str, error: &raft::Error) -> Error {
 /// acknowledges its whole log, but our durable index may fall inside a message. A probing leader
 /// continues from there, and would not repeat the ignored entries.
 fn cut_below(message: &mut raftpb::Message, committed: RaftIndex) {
-    let known = message
-        .entries
-        .iter()
-        .take_while(|entry| entry.index <= committed.0);
-    let known = known.count();
+    let known = message.entries.partition_point(|e| e.index <= committed.0);
     if known == message.entries.len() {
         return;
     }

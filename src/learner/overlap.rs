@@ -51,14 +51,10 @@ impl Overlap {
         }
         let (last, _) = self.last.filter(|(last, _)| last.0 <= append.index)?;
         Some(Message {
-            r#type: MessageKind::AppResp.number(),
-            to: append.from,
-            from: us.0,
-            term: append.term,
             index: append.index,
             reject: true,
             reject_hint: last.0 - 1,
-            ..Message::default()
+            ..MessageKind::AppResp.answer(us, append)
         })
     }
 

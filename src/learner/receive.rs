@@ -215,10 +215,7 @@ impl Undurable {
     /// some.
     fn note(&mut self, entries: &[(u64, usize)], last: RaftIndex) {
         for (index, cost) in entries {
-            let Some(place) = index.checked_sub(self.first.0) else {
-                continue;
-            };
-            let Ok(place) = usize::try_from(place) else {
+            let Some(Ok(place)) = index.checked_sub(self.first.0).map(usize::try_from) else {
                 continue;
             };
             if let Some(known) = self.costs.get_mut(place) {

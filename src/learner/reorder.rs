@@ -23,7 +23,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::etcd::pb::raftpb::{Entry, Message};
-use crate::peer::kind::MessageKind;
 
 /// A gap that does not shrink for this long counts as a loss.
 const QUIET: Duration = Duration::from_millis(200);
@@ -43,7 +42,7 @@ pub(super) enum Step {
     Probe(Message),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Reorder {
     limit_bytes: usize,
     held_bytes: usize,
@@ -56,17 +55,9 @@ pub(super) struct Reorder {
     last_index: u64,
     /// Longest time between two falls of the lowest index, lately: the pace of this link.
     pace: Duration,
-    dropped: Option<Dropped>,
+    /// The probe for the farthest entry that was dropped.
+    dropped: Option<Message>,
     dropped_count: u64,
-}
-
-/// The farthest entry that was given up.
-#[derive(Clone, Copy, Debug)]
-struct Dropped {
-    from: u64,
-    to: u64,
-    index: u64,
-    term: u64,
 }
 
 impl Reorder {
@@ -74,15 +65,7 @@ impl Reorder {
     pub(super) fn new(limit_bytes: usize) -> Self {
         Self {
             limit_bytes,
-            held_bytes: 0,
-            term: 0,
-            held: BTreeMap::new(),
-            deadline: None,
-            lowest_at: None,
-            last_index: 0,
-            pace: Duration::ZERO,
-            dropped: None,
-            dropped_count: 0,
+            ..Self::default()
         }
     }
 
@@ -159,9 +142,7 @@ impl Reorder {
             self.drained(now);
             return Some(Step::Deliver(message));
         }
-        if self.dropped.is_some_and(|d| d.index <= last_index) {
-            self.dropped = None;
-        }
+        self.dropped.take_if(|dropped| dropped.index <= last_index);
         if self.held.is_empty() && self.dropped.is_none() {
             self.deadline = None;
         }
@@ -224,7 +205,7 @@ impl Reorder {
         if self.held.is_empty() {
             // The burst is over: report its drops now.
             self.pace /= 2;
-            self.deadline = self.dropped.map(|_| now);
+            self.deadline = self.dropped.as_ref().map(|_| now);
         } else {
             self.deadline = Some(now + self.quiet_time());
         }
@@ -246,12 +227,16 @@ impl Reorder {
 
     fn remember_dropped(&mut self, now: Instant, message: &Message) {
         self.dropped_count += 1;
-        let dropped = Dropped::new(message);
-        if self
-            .dropped
-            .is_none_or(|farthest| dropped.index > farthest.index)
-        {
-            self.dropped = Some(dropped);
+        // The probe names the last dropped entry, not the index before the message: a leader
+        // ignores the rejection of an index that it knows we have.
+        let index = message.last_index();
+        if self.dropped.as_ref().is_none_or(|last| index > last.index) {
+            let log_term = message.entries.last().map_or(message.log_term, |e| e.term);
+            self.dropped = Some(Message {
+                index,
+                log_term,
+                ..probe_for(message)
+            });
         }
         if self.held.is_empty() {
             self.deadline = Some(now + self.quiet_time());
@@ -261,20 +246,10 @@ impl Reorder {
     fn probe(&mut self, now: Instant) -> Option<Step> {
         self.deadline = Some(now + self.quiet_time() * REPEAT_FACTOR);
         if let Some((_, lowest)) = self.held.first_key_value() {
-            let probe = Message {
-                r#type: lowest.r#type,
-                from: lowest.from,
-                to: lowest.to,
-                term: lowest.term,
-                log_term: lowest.log_term,
-                index: lowest.index,
-                ..Message::default()
-            };
-            return Some(Step::Probe(probe));
+            return Some(Step::Probe(probe_for(lowest)));
         }
         self.deadline = None;
-        let dropped = self.dropped.take()?;
-        Some(Step::Probe(dropped.probe(self.term)))
+        self.dropped.take().map(Step::Probe)
     }
 }
 
@@ -290,29 +265,16 @@ pub(super) fn cost_bytes(message: &Message) -> usize {
     entries.saturating_add(ENTRY_OVERHEAD_BYTES)
 }
 
-impl Dropped {
-    fn new(message: &Message) -> Self {
-        let last = message.entries.last();
-        Self {
-            from: message.from,
-            to: message.to,
-            index: last.map_or(message.index, |entry| entry.index),
-            term: last.map_or(message.log_term, |entry| entry.term),
-        }
-    }
-
-    /// It names the last entry that was given up, and not the index before it: the leader takes a
-    /// rejection of an index it knows us to have for an old one.
-    fn probe(self, term: u64) -> Message {
-        Message {
-            r#type: MessageKind::App.number(),
-            from: self.from,
-            to: self.to,
-            term,
-            log_term: self.term,
-            index: self.index,
-            ..Message::default()
-        }
+/// The append without its entries and commit index.
+fn probe_for(append: &Message) -> Message {
+    Message {
+        r#type: append.r#type,
+        from: append.from,
+        to: append.to,
+        term: append.term,
+        log_term: append.log_term,
+        index: append.index,
+        ..Message::default()
     }
 }
 

@@ -11,7 +11,7 @@ use super::error::Error;
 use super::lag::LagClock;
 use super::log::Cut;
 use super::membership::MemberChange;
-use super::node::{Event, Node, Offered, check_snapshot};
+use super::node::{Event, Node, Offered, check_snapshot, cut_at};
 use super::receive::ReceiveBuffer;
 use super::unheard::Unheard;
 use super::view::View;
@@ -190,18 +190,12 @@ impl Learner {
     async fn turn(&mut self, stop: &CancellationToken) -> Result<(), End> {
         let timeout = [self.state.poll_timeout(), self.poll_waits()];
         let timeout = timeout.into_iter().flatten().min();
-        let Channels {
-            inbox,
-            durable,
-            trouble,
-            covered,
-            ..
-        } = &mut self.channels;
+        let channels = &mut self.channels;
         tokio::select! {
             // The order matters: a durable index is still acknowledged before a stop, and one from
             // before an installation belongs to the old log.
             biased;
-            changed = durable.changed() => {
+            changed = channels.durable.changed() => {
                 changed.map_err(|_| End::Alone)?;
                 self.take_durable()?;
             }
@@ -210,18 +204,15 @@ impl Learner {
                 installed.map_err(|_| End::Alone)?;
                 self.go_on()?;
             }
-            inbound = inbox.recv() => {
-                let mut next = Some(inbound.ok_or(End::Alone)?);
-                for _ in 0..MESSAGES_PER_TURN {
-                    let Some(inbound) = next.take().or_else(|| self.channels.inbox.try_recv().ok())
-                    else {
-                        break;
-                    };
+            inbound = channels.inbox.recv() => {
+                self.receive(inbound.ok_or(End::Alone)?)?;
+                for _ in 1..MESSAGES_PER_TURN {
+                    let Ok(inbound) = self.channels.inbox.try_recv() else { break };
                     self.receive(inbound)?;
                 }
             }
-            Ok(()) = trouble.changed() => {}
-            Ok(()) = covered.changed() => {}
+            Ok(()) = channels.trouble.changed() => {}
+            Ok(()) = channels.covered.changed() => {}
             Ok(()) = self.is_voter.changed() => {}
             () = at(timeout) => {}
         }
@@ -288,13 +279,14 @@ impl Learner {
     }
 
     fn receive_snapshot(&mut self, snapshot: Received) -> Result<(), End> {
-        let message = snapshot.message().clone();
+        let message = Message::clone(&snapshot.message);
         match &mut self.state {
             State::Following(buffer) => match buffer.handle_snapshot(message)? {
                 Offered::Covered => self.covered = Some(snapshot),
                 Offered::Needed => return self.install(snapshot),
                 Offered::Stale => {
-                    tracing::debug!(member = %snapshot.from(), "ignored a snapshot of a past term");
+                    let member = snapshot.offer().from;
+                    tracing::debug!(%member, "ignored a snapshot of a past term");
                 }
             },
             State::Waiting(_) => {
@@ -307,7 +299,7 @@ impl Learner {
     }
 
     fn install(&mut self, snapshot: Received) -> Result<(), End> {
-        let (database, at) = (snapshot.database(), cut_at(&snapshot));
+        let (database, at) = (snapshot.database.clone(), cut_at(&snapshot.message));
         self.deliver(at.clone(), Some(snapshot), |installed| Delivery::Snapshot {
             database,
             at,
@@ -330,11 +322,12 @@ impl Learner {
             snapshot,
             newer: None,
         });
-        let delivery = delivery(Installed(installed));
-        self.channels
-            .deliveries
-            .send(delivery)
-            .map_err(|_| End::Alone)
+        self.pass(delivery(Installed(installed)))
+    }
+
+    fn pass(&self, delivery: Delivery) -> Result<(), End> {
+        let sent = self.channels.deliveries.send(delivery);
+        sent.map_err(|_| End::Alone)
     }
 
     /// Continues after an installation.
@@ -373,11 +366,7 @@ impl Learner {
         let covered = *self.channels.covered.borrow_and_update();
         self.lag.release(node.durable().max(covered));
         if !entries.is_empty() {
-            let delivery = Delivery::Entries(entries);
-            self.channels
-                .deliveries
-                .send(delivery)
-                .map_err(|_| End::Alone)?;
+            self.pass(Delivery::Entries(entries))?;
         }
         for event in events {
             self.note(&event)?;
@@ -395,19 +384,11 @@ impl Learner {
                     tracing::info!(%index, %change, "the primary's membership changes");
                 }
                 self.transport.refresh();
-                match change {
-                    MemberChange::Removed(id) if *id == self.us => {
-                        return Err(End::Removed(format!("by the entry at index {index}")));
-                    }
-                    MemberChange::Promoted(id) if *id == self.us => {
-                        self.transport.set_voter();
-                    }
-                    MemberChange::Added(_)
-                    | MemberChange::SecondLearner(_)
-                    | MemberChange::Promoted(_)
-                    | MemberChange::Removed(_)
-                    | MemberChange::Updated(..)
-                    | MemberChange::Refused(_) => {}
+                if *change == MemberChange::Removed(self.us) {
+                    return Err(End::Removed(format!("by the entry at index {index}")));
+                }
+                if *change == MemberChange::Promoted(self.us) {
+                    self.transport.set_voter();
                 }
             }
         }
@@ -457,15 +438,5 @@ async fn at(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time.into()).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Where a log goes on that has this snapshot.
-fn cut_at(snapshot: &Received) -> Cut {
-    Cut {
-        index: snapshot.index(),
-        term: snapshot.snapshot_term(),
-        fingerprint: None,
-        members: super::conf_state_to_raft(snapshot.conf_state()),
     }
 }

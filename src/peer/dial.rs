@@ -20,14 +20,15 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::codec::{self, Frame, MessageDecoder, MsgAppDecoder};
+use super::codec::{self, Frame, StreamDecoder};
 use super::handshake::{self, DialAnswer, Identity};
-use super::http::{self, Call, chain};
 use super::inbound::Inbound;
 use super::link::{Link, StreamKind};
 use super::shared::Shared;
 use super::stats::Channel;
 use super::version::Version;
+use crate::exit::with_causes;
+use crate::tls::http::Exchange;
 
 /// Shortest time between two dials of one stream: ten per second, as members do.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,9 +41,6 @@ const STREAM_TIME_MIN: Duration = Duration::from_secs(1);
 /// Time between two dials once a member answered that we are removed.
 const REMOVED_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How much is read of an answer that is not a stream, in bytes.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
-
 /// Reads one stream of one member until the member is gone.
 pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, kind: StreamKind) {
     let ended = link.ended.clone();
@@ -53,10 +51,7 @@ pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, kind: StreamKind) 
         failures: 0,
         reported: None,
     };
-    tokio::select! {
-        () = ended.cancelled() => {}
-        () = dialer.run() => {}
-    }
+    ended.run_until_cancelled(dialer.run()).await;
     tracing::debug!(member = %dialer.link.id, kind = kind.name(), "stopped dialling");
 }
 
@@ -80,21 +75,14 @@ enum Outcome {
 
 impl Dialer {
     async fn run(&mut self) {
-        loop {
-            let Some((identity, version)) = self.joined().await else {
-                return;
-            };
+        while let Some((identity, version)) = self.joined().await {
             let begun = Instant::now();
             let pause = match Box::pin(self.dial(identity, version)).await {
                 Outcome::Streamed if begun.elapsed() >= STREAM_TIME_MIN => {
                     self.failures = 0;
                     jittered(DIAL_INTERVAL)
                 }
-                Outcome::Streamed => {
-                    self.failures = self.failures.saturating_add(1);
-                    backoff(self.failures)
-                }
-                Outcome::Failed => {
+                Outcome::Streamed | Outcome::Failed => {
                     self.failures = self.failures.saturating_add(1);
                     backoff(self.failures)
                 }
@@ -115,18 +103,14 @@ impl Dialer {
     }
 
     async fn dial(&mut self, identity: Identity, version: Version) -> Outcome {
-        let target = match self.link.target() {
-            None => return Outcome::Failed,
-            Some(Ok(target)) => target,
-            Some(Err(error)) => {
-                self.note_failure(&error);
-                return Outcome::Failed;
-            }
+        let Some(url) = self.link.url() else {
+            return Outcome::Failed;
         };
-        let mut call = Call::get(format!("/raft/stream/{}/{}", self.kind.name(), identity.us));
-        call.headers = handshake::request_headers(identity, version, Some(self.link.id));
+        let call = handshake::dial(identity, version, self.kind, self.link.id);
         let config = &self.shared.config;
-        let opened = http::open(config.tls.as_ref(), &target, call, config.answer_timeout).await;
+        let opened = call
+            .open(config.tls.as_ref(), &url, config.answer_timeout)
+            .await;
         let exchange = match opened {
             Ok(exchange) => exchange,
             Err(error) => {
@@ -139,17 +123,21 @@ impl Dialer {
         if handshake::read_dial_answer(status, &headers, b"", identity) == DialAnswer::Streaming {
             return self.stream(exchange, identity).await;
         }
-        let read = timeout(config.answer_timeout, exchange.read(ANSWER_BYTES_MAX)).await;
+        let read = timeout(
+            config.answer_timeout,
+            exchange.read(handshake::REFUSAL_BYTES_MAX),
+        )
+        .await;
         let body = read.ok().and_then(Result::ok).map(|reply| reply.body);
         let body = body.unwrap_or_default();
         let answer = handshake::read_dial_answer(status, &headers, &body, identity);
         self.take_refusal(answer).await
     }
 
-    async fn stream(&mut self, mut exchange: http::Exchange, identity: Identity) -> Outcome {
+    async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> Outcome {
         self.reported = None;
         tracing::debug!(member = %self.link.id, kind = self.kind.name(), "stream opened");
-        let up = Up::new(&self.shared, &self.link, self.kind);
+        let up = Streaming::begin(self);
         let read = self.read(exchange.response.body_mut(), identity).await;
         drop(up);
         let (member, kind) = (self.link.id, self.kind.name());
@@ -160,7 +148,7 @@ impl Dialer {
             }
             Err(error) => {
                 self.shared.stats.stream_errors.increment();
-                let error = chain(&error);
+                let error = with_causes(&error);
                 tracing::warn!(%member, kind, error, "stream closed");
             }
         }
@@ -177,11 +165,14 @@ impl Dialer {
         body: &mut Incoming,
         identity: Identity,
     ) -> Result<&'static str, codec::Error> {
-        let mut decoder = Decoder::new(self.kind, &self.shared, &self.link, identity);
-        let received = self.shared.stats.bytes(match self.kind {
-            StreamKind::MsgApp => Channel::MsgApp,
-            StreamKind::Message => Channel::Message,
-        });
+        let (member, limit_bytes) = (self.link.id, self.shared.config.frame_bytes_max);
+        let (mut decoder, channel) = match self.kind {
+            StreamKind::MsgApp => (
+                StreamDecoder::msgapp(member, identity.us, limit_bytes),
+                Channel::MsgApp,
+            ),
+            StreamKind::Message => (StreamDecoder::message(limit_bytes), Channel::Message),
+        };
         loop {
             let asked = Instant::now();
             let frame = match timeout(self.shared.config.silence, body.frame()).await {
@@ -196,19 +187,19 @@ impl Dialer {
             let Ok(chunk) = frame.into_data() else {
                 continue;
             };
-            received.add(chunk.len());
+            self.shared.stats.bytes(channel).add(chunk.len());
             decoder.push(&chunk);
             while let Some(frame) = decoder.next_frame()? {
-                let taking = self.shared.take_frame(identity.us, self.link.id, frame);
-                taking.await;
+                if let Frame::Message(message) = frame {
+                    self.shared.take_message(identity.us, member, message).await;
+                }
             }
         }
     }
 
     async fn take_refusal(&mut self, answer: DialAnswer) -> Outcome {
         let (member, kind) = (self.link.id, self.kind.name());
-        let is_news = self.reported != Some(answer);
-        self.reported = Some(answer);
+        let is_news = self.reported.replace(answer) != Some(answer);
         if is_news && answer != DialAnswer::NotKnownYet {
             tracing::warn!(%member, kind, ?answer, "member refuses a stream");
         }
@@ -242,7 +233,7 @@ impl Dialer {
         self.link.turn_url();
         self.reported = None;
         let (member, kind) = (self.link.id, self.kind.name());
-        let error = chain(error);
+        let error = with_causes(error);
         if self.failures == 0 && self.kind == StreamKind::Message {
             tracing::warn!(%member, error, "cannot reach a member of the primary");
         } else {
@@ -251,61 +242,23 @@ impl Dialer {
     }
 }
 
-/// Shows in the gauges as long as it exists.
-struct Up {
-    shared: Arc<Shared>,
-    link: Arc<Link>,
-    kind: StreamKind,
-}
+/// Marks the stream as up until dropped.
+struct Streaming<'a>(&'a Dialer);
 
-impl Up {
-    fn new(shared: &Arc<Shared>, link: &Arc<Link>, kind: StreamKind) -> Self {
-        link.set_dialled(kind, true);
-        shared.stats.streams_dialled.increment();
-        Self {
-            shared: Arc::clone(shared),
-            link: Arc::clone(link),
-            kind,
-        }
+impl<'a> Streaming<'a> {
+    fn begin(dialer: &'a Dialer) -> Self {
+        dialer.link.set_dialled(dialer.kind, true);
+        dialer.shared.stats.streams_dialled.increment();
+        Self(dialer)
     }
 }
 
-impl Drop for Up {
+impl Drop for Streaming<'_> {
     fn drop(&mut self) {
-        self.link.set_dialled(self.kind, false);
-        self.shared.filter().forget_log(self.link.id);
-        self.shared.stats.streams_dialled.decrement();
-    }
-}
-
-enum Decoder {
-    MsgApp(MsgAppDecoder),
-    Message(MessageDecoder),
-}
-
-impl Decoder {
-    fn new(kind: StreamKind, shared: &Shared, link: &Link, identity: Identity) -> Self {
-        let limit_bytes = shared.config.frame_bytes_max;
-        match kind {
-            StreamKind::MsgApp => {
-                Self::MsgApp(MsgAppDecoder::new(link.id, identity.us, limit_bytes))
-            }
-            StreamKind::Message => Self::Message(MessageDecoder::new(limit_bytes)),
-        }
-    }
-
-    fn push(&mut self, chunk: &[u8]) {
-        match self {
-            Self::MsgApp(decoder) => decoder.push(chunk),
-            Self::Message(decoder) => decoder.push(chunk),
-        }
-    }
-
-    fn next_frame(&mut self) -> Result<Option<Frame>, codec::Error> {
-        match self {
-            Self::MsgApp(decoder) => decoder.next_frame(),
-            Self::Message(decoder) => decoder.next_frame(),
-        }
+        let Dialer { shared, link, .. } = self.0;
+        link.set_dialled(self.0.kind, false);
+        shared.filter().forget_log(link.id);
+        shared.stats.streams_dialled.decrement();
     }
 }
 

@@ -231,16 +231,9 @@ impl Filter {
             return Err(Refused::Shape);
         }
         self.check_term(message.term)?;
-        let is_echo = message.context.is_empty()
-            || self
-                .members
-                .get(&to)
-                .is_some_and(|heard| heard.contexts.iter().rev().any(|c| *c == message.context));
-        if is_echo {
-            Ok(())
-        } else {
-            Err(Refused::Context)
-        }
+        let was_sent = |heard: &Heard| heard.contexts.iter().rev().any(|c| *c == message.context);
+        let is_echo = message.context.is_empty() || self.members.get(&to).is_some_and(was_sent);
+        is_echo.then_some(()).ok_or(Refused::Context)
     }
 
     /// Term 0 stands for "local to a process" in the receiver, so it never leaves either.
@@ -262,14 +255,12 @@ impl Heard {
             self.early = None;
         }
         if message.term == self.term {
-            let last = message.entries.last().map_or(message.index, |e| e.index);
-            let snapshot = message.snapshot.as_ref().and_then(|s| s.metadata.as_ref());
             // A heartbeat's `index` is not in use; its commit is in the sender's log, as is all
             // that its snapshot covers.
-            let shown = match (kind, snapshot) {
+            let shown = match (kind, message.snapshot_metadata()) {
                 (MessageKind::Snap, Some(snapshot)) => snapshot.index,
                 (MessageKind::Snap | MessageKind::Heartbeat, _) => message.commit,
-                _ => last.max(message.commit),
+                _ => message.last_index().max(message.commit),
             };
             self.last_index = self.last_index.max(shown);
         }

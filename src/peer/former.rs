@@ -9,11 +9,11 @@
 use std::time::Duration;
 
 use super::handshake::{self, DialAnswer, Identity};
-use super::http::{self, Call};
 use super::join::Found;
+use super::link::StreamKind;
 use super::members::{self, fetch_members};
 use crate::etcd::ids::MemberId;
-use crate::tls::{Target, Tls};
+use crate::tls::Tls;
 
 /// Whether an id is, or ever was, a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,9 +22,6 @@ pub enum Former {
     Removed,
     Never,
 }
-
-/// How much is read of a refusal, in bytes.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// Asks the voters about `former`; None if none of them can tell right now.
 pub async fn ask(
@@ -70,27 +67,15 @@ async fn ask_one(
         us: former,
         cluster,
     };
-    let mut call = Call::get(format!("/raft/stream/message/{former}"));
-    call.headers = handshake::request_headers(asking, versions.server, Some(member));
-    let target = Target::parse(url).map_err(http::Error::from)?;
-    let exchange = Box::pin(http::open(tls, &target, call, limit)).await?;
-    let (status, headers) = (
-        exchange.response.status(),
-        exchange.response.headers().clone(),
-    );
-    if status.is_success() {
+    let call = handshake::dial(asking, versions.server, StreamKind::Message, member);
+    let exchange = call.open(tls, url, limit).await?;
+    if exchange.response.status().is_success() {
         return Ok(Some(Former::Present));
     }
-    let reply = exchange.read(ANSWER_BYTES_MAX).await?;
-    Ok(
-        match handshake::read_dial_answer(status, &headers, &reply.body, asking) {
-            DialAnswer::Removed => Some(Former::Removed),
-            DialAnswer::NotKnownYet => Some(Former::Never),
-            DialAnswer::Streaming
-            | DialAnswer::ClusterMismatch { .. }
-            | DialAnswer::ToMismatch
-            | DialAnswer::IncompatibleVersion
-            | DialAnswer::Unexpected(_) => None,
-        },
-    )
+    let reply = exchange.read(handshake::REFUSAL_BYTES_MAX).await?;
+    let answer = handshake::read_dial_answer(reply.status, &reply.headers, &reply.body, asking);
+    if answer == DialAnswer::Removed {
+        return Ok(Some(Former::Removed));
+    }
+    Ok((answer == DialAnswer::NotKnownYet).then_some(Former::Never))
 }

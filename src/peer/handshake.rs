@@ -7,11 +7,17 @@
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go`, `util.go`, `stream.go`; same in 3.3 to 3.6.
 
-use hyper::StatusCode;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, StatusCode};
 
+use super::link::StreamKind;
 use super::version::{self, Version};
 use crate::etcd::ids::{ClusterId, MemberId};
+use crate::tls::http::HttpCall;
+
+/// Limit on the response to a POST or a refused stream dial.
+pub(super) const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
 pub const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
@@ -47,18 +53,38 @@ pub struct Identity {
     pub us: MemberId,
 }
 
+/// The request that opens a stream from member `to`.
+pub(super) fn dial(
+    identity: Identity,
+    version: Version,
+    kind: StreamKind,
+    to: MemberId,
+) -> HttpCall {
+    HttpCall {
+        headers: request_headers(identity, version, Some(to)),
+        ..HttpCall::get(format!("/raft/stream/{}/{}", kind.name(), identity.us))
+    }
+}
+
+/// The request that delivers one encoded raft message.
+pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCall {
+    let mut headers = request_headers(identity, version, None);
+    put(&mut headers, CONTENT_TYPE, "application/protobuf");
+    HttpCall {
+        method: Method::POST,
+        path: "/raft".into(),
+        headers,
+        body,
+    }
+}
+
 /// `to` is set for stream dials only.
 #[must_use]
 pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId>) -> HeaderMap {
-    let mut headers = HeaderMap::new();
+    let mut headers = response_headers(identity, version);
+    let oldest = version::OLDEST_CLUSTER.to_string();
     put(&mut headers, SERVER_FROM, &identity.us.to_string());
-    put(&mut headers, SERVER_VERSION, &version.to_string());
-    put(
-        &mut headers,
-        MIN_CLUSTER_VERSION,
-        &version::OLDEST_CLUSTER.to_string(),
-    );
-    put(&mut headers, CLUSTER_ID, &identity.cluster.to_string());
+    put(&mut headers, MIN_CLUSTER_VERSION, &oldest);
     if let Some(to) = to {
         put(&mut headers, RAFT_TO, &to.to_string());
     }

@@ -13,11 +13,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 use super::handshake::Identity;
-use super::http::chain;
 use super::members::{self, Listing, fetch_members, fetch_version};
 use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
+use crate::exit::with_causes;
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, (url, error)) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "; " };
-            write!(f, "{separator}{url}: {}", chain(error))?;
+            write!(f, "{separator}{url}: {}", with_causes(error))?;
         }
         Ok(())
     }
@@ -113,13 +113,10 @@ pub async fn find_self(
         }
         answers.push(answer);
     }
-    let lookup = match read_answers(answers, advertised_url)? {
-        (Lookup::Found(found), url) => {
-            let versions = fetch_version(tls, &url, limit).await.ok();
-            Lookup::Found(Found { versions, ..found })
-        }
-        (lookup, _) => lookup,
-    };
+    let (mut lookup, url) = read_answers(answers, advertised_url)?;
+    if let Lookup::Found(found) = &mut lookup {
+        found.versions = fetch_version(tls, &url, limit).await.ok();
+    }
     Ok(lookup)
 }
 

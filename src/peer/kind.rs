@@ -1,7 +1,7 @@
 //! The kinds of raft messages, by their numbers on the wire.
 
 use crate::etcd::ids::MemberId;
-use crate::etcd::pb::raftpb::Message;
+use crate::etcd::pb::raftpb::{Message, SnapshotMetadata};
 
 /// The discriminant is the number in `raftpb.Message.type`.
 ///
@@ -71,9 +71,7 @@ impl MessageKind {
 
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
-        usize::try_from(number)
-            .ok()
-            .and_then(|position| Self::ALL.get(position).copied())
+        Self::ALL.get(number as usize).copied()
     }
 
     #[must_use]
@@ -91,6 +89,17 @@ impl MessageKind {
             term: message.term,
             ..Message::default()
         }
+    }
+}
+
+impl Message {
+    /// The index of an append's last entry, or the one it starts after if it is empty.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.entries.last().map_or(self.index, |entry| entry.index)
+    }
+
+    pub(crate) fn snapshot_metadata(&self) -> Option<&SnapshotMetadata> {
+        self.snapshot.as_ref()?.metadata.as_ref()
     }
 }
 

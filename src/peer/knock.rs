@@ -17,23 +17,21 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
+use hyper::header::{HeaderName, HeaderValue};
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::handshake::{self, Identity};
-use super::http::{self, Call, Reply};
 use super::kind::MessageKind;
 use super::members::Error;
 use super::version::Version;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::raftpb::Message;
-use crate::tls::{Target, Tls};
+use crate::tls::Tls;
+use crate::tls::http::{HttpCall, HttpError, Reply};
 
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// Every cluster that has ever had a leader is beyond it.
 const FIRST_TERM: u64 = 1;
 
@@ -68,17 +66,9 @@ impl Knock<'_> {
             term: FIRST_TERM,
             ..Message::default()
         };
-        let mut headers = handshake::request_headers(caller, release, None);
-        let kind = HeaderValue::from_static("application/protobuf");
-        headers.insert(CONTENT_TYPE, kind);
-        let url = HeaderValue::from_str(self.url);
-        headers.insert(PEER_URLS, url.map_err(|e| http::Error::Header(e.into()))?);
-        let call = Call {
-            method: Method::POST,
-            path: "/raft".into(),
-            headers,
-            body: Bytes::from(question.encode_to_vec()),
-        };
+        let mut call = handshake::post(caller, release, question.encode_to_vec().into());
+        let url = HeaderValue::from_str(self.url).map_err(|e| HttpError::Header(e.into()))?;
+        call.headers.insert(PEER_URLS, url);
         let reply = self.send(at, call).await?;
         if reply.status != StatusCode::NO_CONTENT {
             let text = String::from_utf8_lossy(&reply.body).trim().to_owned();
@@ -94,14 +84,14 @@ impl Knock<'_> {
             us: visitor,
             ..self.caller()
         };
-        let mut call = Call::get("/version");
+        let mut call = HttpCall::get("/version");
         call.headers = handshake::request_headers(caller, Version::new(3, 4, 0), None);
         self.send(self.url, call).await.map(drop)
     }
 
     /// Whether a process of this program listens there, and waits to be added.
     pub async fn is_waiting(&self) -> bool {
-        let reply = self.send(self.url, Call::get("/members")).await;
+        let reply = self.send(self.url, HttpCall::get("/members")).await;
         let is_ours = |reply: Reply| {
             reply.status == StatusCode::SERVICE_UNAVAILABLE
                 && reply.body.trim_ascii() == MEMBERS_UNKNOWN.as_bytes()
@@ -109,10 +99,9 @@ impl Knock<'_> {
         reply.is_ok_and(is_ours)
     }
 
-    async fn send(&self, url: &str, call: Call) -> Result<Reply, Error> {
-        let target = Target::parse(url).map_err(http::Error::from)?;
-        let calling = http::call(self.tls, &target, call, self.limit, ANSWER_BYTES_MAX);
-        Ok(Box::pin(calling).await?)
+    async fn send(&self, url: &str, call: HttpCall) -> Result<Reply, Error> {
+        let sending = call.send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX);
+        Ok(sending.await?)
     }
 }
 

@@ -1,17 +1,16 @@
 //! The connection state of one member: URLs, streams and send queues.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
 use super::pause::Pauses;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
-use crate::tls::{Target, UrlError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamKind {
@@ -40,52 +39,28 @@ impl StreamKind {
 
 /// Only answers are queued, of about 60 bytes each.
 const STREAM_QUEUE_MESSAGES: usize = 4096;
-
-/// Messages that wait to be POSTed to a member; about 60 bytes each.
 const POST_QUEUE_MESSAGES: usize = 64;
+const SNAPSHOT_REQUESTS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(super) id: MemberId,
     /// Cancelled when the member is removed or the transport stops.
     pub(super) ended: CancellationToken,
-    /// Something POSTs to it.
-    pub(super) is_posted_to: AtomicBool,
     /// Its dial tasks have been started.
     pub(super) is_dialled: AtomicBool,
-    /// Snapshot requests of the member that are under way.
-    pub(super) snapshots: AtomicUsize,
+    /// A permit for each snapshot request in progress. A leader has one, and may have an older one
+    /// from before it lost and regained leadership.
+    pub(super) snapshots: Semaphore,
     pauses: Mutex<Pauses>,
     /// Which streams that we dialled are up, by [`StreamKind`].
     dialled: [AtomicBool; 2],
-    served: [Slot; 2],
+    /// The send queues of the streams that the member dialled, by [`StreamKind`].
+    served: Mutex<[Option<mpsc::Sender<Bytes>>; 2]>,
     posts: mpsc::Sender<Bytes>,
     post_queue: Mutex<Option<mpsc::Receiver<Bytes>>>,
     urls: Mutex<Vec<String>>,
     position: AtomicUsize,
-}
-
-/// The stream that a member dialled; a new dial takes the place of the last one.
-#[derive(Debug, Default)]
-struct Slot(Mutex<(u64, Option<mpsc::Sender<Bytes>>)>);
-
-/// A place on a [`Link`] from where messages are to be written to the member.
-#[derive(Debug)]
-pub(super) struct Seat {
-    link: Arc<Link>,
-    kind: StreamKind,
-    generation: u64,
-    /// Closed when another dial takes the place, or the member is gone.
-    pub(super) queue: mpsc::Receiver<Bytes>,
-}
-
-impl Drop for Seat {
-    fn drop(&mut self) {
-        let mut slot = lock(&self.link.slot(self.kind).0);
-        if slot.0 == self.generation {
-            slot.1 = None;
-        }
-    }
 }
 
 impl Link {
@@ -94,12 +69,11 @@ impl Link {
         Self {
             id,
             ended: CancellationToken::new(),
-            is_posted_to: AtomicBool::new(false),
             is_dialled: AtomicBool::new(false),
-            snapshots: AtomicUsize::new(0),
+            snapshots: Semaphore::new(SNAPSHOT_REQUESTS_MAX),
             pauses: Mutex::default(),
             dialled: Default::default(),
-            served: Default::default(),
+            served: Mutex::default(),
             posts,
             post_queue: Mutex::new(Some(post_queue)),
             urls: Mutex::default(),
@@ -107,23 +81,21 @@ impl Link {
         }
     }
 
-    /// Takes the place of the stream that was served so far, and ends it.
-    pub(super) fn take_seat(self: &Arc<Self>, kind: StreamKind) -> Seat {
+    /// Returns the send queue for a newly dialled stream, and closes that of the previous one.
+    pub(super) fn serve(&self, kind: StreamKind) -> mpsc::Receiver<Bytes> {
         let (sender, queue) = mpsc::channel(STREAM_QUEUE_MESSAGES);
-        let mut slot = lock(&self.slot(kind).0);
-        slot.0 += 1;
-        slot.1 = Some(sender);
-        Seat {
-            link: Arc::clone(self),
-            kind,
-            generation: slot.0,
-            queue,
-        }
+        lock(&self.served)[kind as usize] = Some(sender);
+        queue
+    }
+
+    fn served(&self, kind: StreamKind) -> Option<mpsc::Sender<Bytes>> {
+        let sender = lock(&self.served)[kind as usize].clone();
+        sender.filter(|sender| !sender.is_closed())
     }
 
     /// Ends a stream that the member dialled.
     pub(super) fn hang_up(&self, kind: StreamKind) {
-        lock(&self.slot(kind).0).1 = None;
+        lock(&self.served)[kind as usize] = None;
     }
 
     pub(super) fn pauses(&self) -> MutexGuard<'_, Pauses> {
@@ -131,15 +103,15 @@ impl Link {
     }
 
     pub(super) fn is_served(&self, kind: StreamKind) -> bool {
-        lock(&self.slot(kind).0).1.is_some()
+        self.served(kind).is_some()
     }
 
     pub(super) fn is_dialled(&self, kind: StreamKind) -> bool {
-        self.dialled_flag(kind).load(Ordering::Relaxed)
+        self.dialled[kind as usize].load(Ordering::Relaxed)
     }
 
     pub(super) fn set_dialled(&self, kind: StreamKind, is_up: bool) {
-        self.dialled_flag(kind).store(is_up, Ordering::Relaxed);
+        self.dialled[kind as usize].store(is_up, Ordering::Relaxed);
     }
 
     /// The queue of messages to be POSTed; None if it was taken before.
@@ -154,26 +126,17 @@ impl Link {
         urls.get(position.checked_rem(urls.len())?).cloned()
     }
 
-    /// The same, read.
-    pub(super) fn target(&self) -> Option<Result<Target, UrlError>> {
-        self.url().map(|url| Target::parse(&url))
-    }
-
     /// The URL just tried does not work: try the next one.
     pub(super) fn turn_url(&self) {
         self.position.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn set_urls(&self, urls: &[String]) {
-        let mut present = lock(&self.urls);
-        if present.as_slice() != urls {
-            *present = urls.to_vec();
-        }
+        *lock(&self.urls) = urls.to_vec();
     }
 
     pub(super) fn send(&self, message: &Message) -> Option<()> {
-        let stream = lock(&self.slot(StreamKind::Message).0).1.clone();
-        if let Some(stream) = stream {
+        if let Some(stream) = self.served(StreamKind::Message) {
             return match stream.try_send(codec::encode_message(message)) {
                 Ok(()) => Some(()),
                 Err(mpsc::error::TrySendError::Full(_)) => None,
@@ -187,22 +150,6 @@ impl Link {
     fn post(&self, message: &Message) -> Option<()> {
         let bytes = prost::Message::encode_to_vec(message);
         self.posts.try_send(Bytes::from(bytes)).ok()
-    }
-
-    fn slot(&self, kind: StreamKind) -> &Slot {
-        let [msgapp, message] = &self.served;
-        match kind {
-            StreamKind::MsgApp => msgapp,
-            StreamKind::Message => message,
-        }
-    }
-
-    fn dialled_flag(&self, kind: StreamKind) -> &AtomicBool {
-        let [msgapp, message] = &self.dialled;
-        match kind {
-            StreamKind::MsgApp => msgapp,
-            StreamKind::Message => message,
-        }
     }
 }
 

@@ -8,11 +8,12 @@ use std::time::{Duration, SystemTime};
 use hyper::StatusCode;
 use serde::Deserialize;
 
-use super::http::{self, Call, Reply};
+use super::handshake;
 use super::version::{ClusterVersion, Version, Versions};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
-use crate::tls::{Target, Tls};
+use crate::tls::Tls;
+use crate::tls::http::{HttpCall, HttpError, Reply};
 
 /// The response to `GET /members`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub struct Listing {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Http(#[from] http::Error),
+    Http(#[from] HttpError),
     /// A 404, which is how client ports answer.
     #[error("this looks like a client port; peer URLs usually end in 2380")]
     NoPeerPort,
@@ -58,15 +59,11 @@ pub async fn fetch_members(
     limit: Duration,
 ) -> Result<Listing, Error> {
     let reply = fetch(tls, url, "/members", limit).await?;
-    let cluster = reply.cluster.ok_or(Error::NoCluster)?;
+    let cluster = handshake::cluster(&reply.headers).ok_or(Error::NoCluster)?;
     let mut members: Vec<Member> = serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)?;
     members.sort_by_key(|member| member.id);
-    for pair in members.windows(2) {
-        if let [one, other] = pair
-            && one.id == other.id
-        {
-            return Err(Error::Twice { id: one.id });
-        }
+    if let Some(pair) = members.windows(2).find(|pair| pair[0].id == pair[1].id) {
+        return Err(Error::Twice { id: pair[0].id });
     }
     if is_from_flags(&members, url) {
         return Err(Error::Starting);
@@ -137,9 +134,8 @@ pub(super) async fn fetch(
     path: &str,
     limit: Duration,
 ) -> Result<Reply, Error> {
-    let target = Target::parse(url).map_err(http::Error::from)?;
-    let call = Call::get(path);
-    let reply = Box::pin(http::call(tls, &target, call, limit, ANSWER_BYTES_MAX)).await?;
+    let call = HttpCall::get(path);
+    let reply = call.send(tls, url, limit, ANSWER_BYTES_MAX).await?;
     if reply.status == StatusCode::NOT_FOUND {
         return Err(Error::NoPeerPort);
     }
@@ -157,7 +153,6 @@ pub(super) async fn fetch(
 struct VersionJson {
     etcdserver: String,
     etcdcluster: String,
-    #[serde(default)]
     storage: Option<String>,
 }
 

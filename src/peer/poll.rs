@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 
 use super::handshake::Identity;
 use super::inbound::Inbound;
@@ -31,15 +30,7 @@ use super::voter::is_voter;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 
-/// Polls until `ended`.
-pub(super) async fn run(shared: Arc<Shared>, ended: CancellationToken) {
-    tokio::select! {
-        () = ended.cancelled() => {}
-        () = poll(&shared) => {}
-    }
-}
-
-async fn poll(shared: &Arc<Shared>) {
+pub(super) async fn run(shared: Arc<Shared>) {
     let mut joined = shared.identity.subscribe();
     loop {
         let identity = joined.wait_for(Option::is_some).await.map(|i| *i);
@@ -48,7 +39,7 @@ async fn poll(shared: &Arc<Shared>) {
         };
         joined.mark_unchanged();
         let poll = Poll {
-            shared: Arc::clone(shared),
+            shared: Arc::clone(&shared),
             identity,
             versions: BTreeMap::new(),
             stranger: None,
@@ -148,7 +139,7 @@ impl Poll {
             self.shared.note_removed(by).await;
         }
         if let Some(roster) = merge(listings) {
-            self.publish(roster);
+            self.shared.set_roster(self.identity.us, roster);
         }
         self.mirror();
     }
@@ -167,10 +158,6 @@ impl Poll {
         members.iter().any(|member| member.id == self.identity.us)
     }
 
-    fn publish(&self, roster: Vec<Member>) {
-        self.shared.set_roster(self.identity.us, roster);
-    }
-
     /// Records the releases of the voters, and claims the lowest as ours.
     fn mirror(&mut self) {
         let smallest = {
@@ -184,17 +171,9 @@ impl Poll {
             self.versions.values().min_by_key(|v| v.server).copied()
         };
         let releases: BTreeSet<_> = self.versions.values().map(|v| v.server).collect();
-        self.shared.releases.send_if_modified(|known| {
-            let is_news = *known != releases;
-            *known = releases;
-            is_news
-        });
+        self.shared.releases.send_replace(releases);
         if smallest.is_some() {
-            self.shared.versions.send_if_modified(|versions| {
-                let is_news = *versions != smallest;
-                *versions = smallest;
-                is_news
-            });
+            self.shared.versions.send_replace(smallest);
         }
     }
 }

@@ -6,35 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
+use tokio::sync::mpsc;
 
-use super::handshake;
-use super::http::{self, Call, chain};
+use super::handshake::{self, REFUSAL_BYTES_MAX};
 use super::link::Link;
 use super::shared::Shared;
+use crate::exit::with_causes;
 
-/// Longest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
-
-/// POSTs what is queued for a member until it is gone.
-pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
-    let Some(mut queue) = link.take_post_queue() else {
-        return;
-    };
-    loop {
-        let message = tokio::select! {
-            () = link.ended.cancelled() => return,
-            message = queue.recv() => message,
-        };
-        let Some(message) = message else {
-            return;
-        };
-        let taken = tokio::select! {
-            () = link.ended.cancelled() => return,
-            taken = Box::pin(post(&shared, &link, message)) => taken,
-        };
-        if !taken {
+pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, mut queue: mpsc::Receiver<Bytes>) {
+    while let Some(message) = queue.recv().await {
+        if !post(&shared, &link, message).await {
             shared.stats.send_failures.increment();
             link.turn_url();
         }
@@ -43,34 +25,19 @@ pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
 
 /// True if the member accepted the message.
 async fn post(shared: &Shared, link: &Link, message: Bytes) -> bool {
-    let (Some(identity), Some(version)) = (shared.identity(), shared.version()) else {
+    let (Some((identity, version)), Some(url)) = (shared.joined(), link.url()) else {
         return false;
     };
-    let Some(Ok(target)) = link.target() else {
-        return false;
-    };
-    let mut headers = handshake::request_headers(identity, version, None);
-    headers.insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("application/protobuf"),
-    );
-    let call = Call {
-        method: Method::POST,
-        path: "/raft".into(),
-        headers,
-        body: message,
-    };
-    let config = &shared.config;
-    let limit = config.answer_timeout;
-    match http::call(config.tls.as_ref(), &target, call, limit, ANSWER_BYTES_MAX).await {
+    let (tls, limit) = (shared.config.tls.as_ref(), shared.config.answer_timeout);
+    let call = handshake::post(identity, version, message);
+    match call.send(tls, &url, limit, REFUSAL_BYTES_MAX).await {
+        Ok(reply) if reply.status == StatusCode::NO_CONTENT => true,
         Ok(reply) => {
-            if reply.status != StatusCode::NO_CONTENT {
-                tracing::debug!(member = %link.id, status = %reply.status, "member refuses a message");
-            }
-            reply.status == StatusCode::NO_CONTENT
+            tracing::debug!(member = %link.id, status = %reply.status, "member refuses a message");
+            false
         }
         Err(error) => {
-            tracing::debug!(member = %link.id, error = chain(&error), "cannot POST a message");
+            tracing::debug!(member = %link.id, error = with_causes(&error), "cannot POST a message");
             false
         }
     }

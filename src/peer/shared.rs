@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
-use super::codec::{self, Frame};
+use super::codec;
 use super::config::Config;
 use super::filter::{self, Filter, Refused};
 use super::handshake::Identity;
 use super::inbound::Inbound;
 use super::kind::MessageKind;
 use super::link::{Link, StreamKind, lock};
-use super::memory::Memory;
 use super::snapshot::Cancelled;
 use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
@@ -33,7 +32,7 @@ pub(super) struct Shared {
     pub(super) stats: Arc<Stats>,
     /// To the learner, which drains it promptly.
     inbound: mpsc::Sender<Inbound>,
-    pub(super) transfers: Arc<Transfers>,
+    pub(super) transfers: Transfers,
     pub(super) identity: watch::Sender<Option<Identity>>,
     /// The members of the primary, ascending by id, including us.
     pub(super) roster: watch::Sender<Vec<Member>>,
@@ -53,7 +52,8 @@ pub(super) struct Shared {
     pub(super) is_met: AtomicBool,
     /// Wakes the poll of the members.
     pub(super) refresh: Notify,
-    pub(super) body_memory: Memory,
+    /// A permit for each byte of the request bodies being read.
+    pub(super) body_memory: Semaphore,
     visitors: Mutex<BTreeMap<MemberId, std::time::Instant>>,
     links: Mutex<BTreeMap<MemberId, Arc<Link>>>,
     filter: Mutex<Filter>,
@@ -61,14 +61,12 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(config: Config, inbound: mpsc::Sender<Inbound>) -> Self {
-        let (config, stats) = (Arc::new(config), Arc::<Stats>::default());
-        let transfers = Transfers::new(Arc::clone(&config), Arc::clone(&stats));
         Self {
-            body_memory: Memory::new(config.bodies_bytes_max),
-            config,
-            stats,
+            body_memory: Semaphore::new(config.bodies_bytes_max),
+            config: Arc::new(config),
+            stats: Arc::default(),
             inbound,
-            transfers: Arc::new(transfers),
+            transfers: Transfers::default(),
             identity: watch::Sender::new(None),
             roster: watch::Sender::default(),
             versions: watch::Sender::new(None),
@@ -90,9 +88,9 @@ impl Shared {
         *self.identity.borrow()
     }
 
-    /// The release we claim to be; None before any member named its own.
-    pub(super) fn version(&self) -> Option<Version> {
-        self.versions.borrow().map(|versions| versions.server)
+    /// Our identity and the release we claim to be, once both are known.
+    pub(super) fn joined(&self) -> Option<(Identity, Version)> {
+        Some((self.identity()?, (*self.versions.borrow())?.server))
     }
 
     pub(super) fn visitors(&self) -> MutexGuard<'_, BTreeMap<MemberId, std::time::Instant>> {
@@ -195,8 +193,10 @@ impl Shared {
 
     /// While we acknowledge everything, no snapshot holds a leader up.
     pub(super) fn release_leader(&self) {
-        if self.acknowledges() {
-            self.transfers.cancel_all(Cancelled::Voter);
+        if self.acknowledges()
+            && let Some(transfer) = self.transfers.latest()
+        {
+            transfer.cancel(Cancelled::Voter);
         }
     }
 
@@ -236,14 +236,6 @@ impl Shared {
             filter.highest_term()
         };
         self.transfers.note_term(highest);
-    }
-
-    /// The same for a frame of a stream.
-    pub(super) async fn take_frame(&self, us: MemberId, peer: MemberId, frame: Frame) {
-        match frame {
-            Frame::LinkHeartbeat => {}
-            Frame::Message(message) => self.take_message(us, peer, message).await,
-        }
     }
 
     /// Reports a field we do not know; false if `error` is about something else.

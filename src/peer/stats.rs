@@ -13,8 +13,7 @@ impl Counter {
     }
 
     pub(crate) fn add(&self, n: usize) {
-        let n = u64::try_from(n).unwrap_or(u64::MAX);
-        self.0.fetch_add(n, Ordering::Relaxed);
+        self.0.fetch_add(n as u64, Ordering::Relaxed);
     }
 
     pub(crate) fn increment(&self) {
@@ -79,8 +78,6 @@ pub struct Stats {
     pub snapshots_failed: Counter,
     /// Snapshots whose leader went away, or sent another one, before there was an answer.
     pub snapshots_cancelled: Counter,
-    /// Answers of ours whose status was not one of the fixed set, and was replaced. Always 0.
-    pub answers_replaced: Counter,
 }
 
 impl Stats {
@@ -91,12 +88,6 @@ impl Stats {
     }
 
     pub(crate) fn bytes(&self, channel: Channel) -> &Counter {
-        let [msgapp, message, post, snapshot] = &self.bytes_received;
-        match channel {
-            Channel::MsgApp => msgapp,
-            Channel::Message => message,
-            Channel::Post => post,
-            Channel::Snapshot => snapshot,
-        }
+        &self.bytes_received[channel as usize]
     }
 }

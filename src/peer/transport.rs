@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use hyper::service::service_fn;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,8 +37,6 @@ pub struct MemberStreams {
     pub msgapp_dialled: bool,
     /// We read its other messages.
     pub message_dialled: bool,
-    /// It keeps up our msgapp stream, which carries nothing.
-    pub msgapp_served: bool,
     /// It reads our answers.
     pub message_served: bool,
 }
@@ -65,13 +64,12 @@ impl Transport {
     pub async fn run(&self, port: Arc<Port>, ended: CancellationToken) {
         self.clear_spool().await;
         let tasks = TaskTracker::new();
-        let shared = || Arc::clone(&self.shared);
-        tasks.spawn(server::run(shared(), port, tasks.clone(), ended.clone()));
-        tasks.spawn(poll::run(shared(), ended.clone()));
-        tokio::select! {
-            () = ended.cancelled() => {}
-            () = self.start_links(&tasks) => {}
-        }
+        let shared = Arc::clone(&self.shared);
+        let service = service_fn(move |request| server::respond(Arc::clone(&shared), request));
+        tasks.spawn(port.serve(service, tasks.clone(), ended.clone()));
+        let polling = poll::run(Arc::clone(&self.shared));
+        tasks.spawn(ended.clone().run_until_cancelled_owned(polling));
+        ended.run_until_cancelled(self.start_links(&tasks)).await;
         for link in self.shared.links() {
             link.ended.cancel();
         }
@@ -105,8 +103,9 @@ impl Transport {
                         tasks.spawn(dialer);
                     }
                 }
-                if !link.is_posted_to.swap(true, Ordering::Relaxed) {
-                    tasks.spawn(post::run(Arc::clone(&self.shared), link));
+                if let Some(queue) = link.take_post_queue() {
+                    let posting = post::run(Arc::clone(&self.shared), Arc::clone(&link), queue);
+                    tasks.spawn(link.ended.clone().run_until_cancelled_owned(posting));
                 }
             }
             // Both live as long as the transport.
@@ -123,11 +122,8 @@ impl Transport {
         if *self.shared.is_active.borrow() {
             return;
         }
-        let is_news = self.shared.identity.send_if_modified(|known| {
-            let is_news = *known != Some(identity);
-            *known = Some(identity);
-            is_news
-        });
+        let replace = |known: &mut Option<_>| known.replace(identity) != Some(identity);
+        let is_news = self.shared.identity.send_if_modified(replace);
         if is_news {
             self.shared.begin_as(identity.us);
         }
@@ -222,10 +218,8 @@ impl Transport {
     /// Asks a member which release it runs; none if it does not answer.
     pub async fn release_of(&self, member: MemberId) -> Option<Version> {
         let url = self.shared.link(member)?.url()?;
-        let (tls, limit) = (
-            self.shared.config.tls.as_ref(),
-            self.shared.config.answer_timeout,
-        );
+        let config = &self.shared.config;
+        let (tls, limit) = (config.tls.as_ref(), config.answer_timeout);
         let versions = fetch_version(tls, &url, limit).await.ok()?;
         Some(versions.server)
     }
@@ -263,8 +257,8 @@ impl Transport {
 
     /// The progress of the latest transfer.
     #[must_use]
-    pub fn snapshot_progress(&self) -> watch::Receiver<Option<Progress>> {
-        self.shared.transfers.progress()
+    pub fn snapshot_progress(&self) -> Option<Progress> {
+        Some(self.shared.transfers.latest()?.progress())
     }
 
     #[must_use]
@@ -284,7 +278,6 @@ impl Transport {
             member: link.id,
             msgapp_dialled: link.is_dialled(StreamKind::MsgApp),
             message_dialled: link.is_dialled(StreamKind::Message),
-            msgapp_served: link.is_served(StreamKind::MsgApp),
             message_served: link.is_served(StreamKind::Message),
         };
         self.shared.links().into_iter().map(of).collect()

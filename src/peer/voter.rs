@@ -30,14 +30,13 @@ pub(super) fn is_voter(us: MemberId, members: &[Member]) -> bool {
 
 /// The answer to a message of a leader that acknowledges all of it.
 pub(super) fn acknowledge(us: MemberId, kind: MessageKind, message: &Message) -> Option<Message> {
-    let snapshot = message.snapshot.as_ref().and_then(|s| s.metadata.as_ref());
-    match (kind, snapshot) {
+    match (kind, message.snapshot_metadata()) {
         (MessageKind::Heartbeat, _) => Some(Message {
             context: message.context.clone(),
             ..MessageKind::HeartbeatResp.answer(us, message)
         }),
         (MessageKind::App, _) => Some(Message {
-            index: message.entries.last().map_or(message.index, |e| e.index),
+            index: message.last_index(),
             ..MessageKind::AppResp.answer(us, message)
         }),
         (MessageKind::Snap, Some(snapshot)) => Some(Message {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::Options;
 use super::source::{Source, fatal, unreadable};
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replay::offline::{self, MemberDir};
@@ -176,16 +176,14 @@ impl Source {
 
     /// True if the log goes on where the standby is; false if a database may help.
     fn reaches(&self, held: &Checkpoint) -> Result<bool, Fatal> {
+        let saved = self.saved.as_ref();
+        let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= held.index);
         let Some(recovery) = &self.recovery else {
-            let saved = self.saved.as_ref();
-            return Ok(saved.is_none_or(|saved| saved.contents.raft.index <= held.index));
+            return Ok(has_nothing_newer);
         };
         match recovery.after(held) {
             Ok(_) => Ok(true),
-            Err(offline::Error::NothingNew { .. }) => Ok(self
-                .saved
-                .as_ref()
-                .is_none_or(|saved| saved.contents.raft.index <= held.index)),
+            Err(offline::Error::NothingNew { .. }) => Ok(has_nothing_newer),
             Err(offline::Error::NotHeld { .. } | offline::Error::Restored { .. }) => Ok(false),
             Err(error) => Err(fatal(&error)),
         }
@@ -204,7 +202,7 @@ impl Source {
         let dirs = self.recovery.iter().flat_map(offline::Recovery::dirs);
         let mut dirs = dir.iter().copied().chain(dirs);
         let term = contents.raft.term;
-        let term = term.or_else(|| dirs.find_map(|dir| term_at(dir, index)));
+        let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
         let term = term.ok_or_else(|| {
             let message = format!(
                 "{}: a database of 3.4 does not say of which term entry {index} is: give the log of a \
@@ -242,12 +240,4 @@ impl Source {
         }
         Ok(database.contents.conf_state())
     }
-}
-
-/// The term of an entry, be it the one of the snapshot with which the log begins.
-fn term_at(dir: &MemberDir, index: RaftIndex) -> Option<Term> {
-    let mut snapshots = dir.wal().snapshots();
-    let noted = snapshots.find(|snapshot| snapshot.index == index);
-    let held = dir.wal().term_of(index);
-    held.or_else(|| noted.map(|snapshot| snapshot.term))
 }

@@ -104,7 +104,7 @@ fn recovery(
     source: &mut Source,
     include_undetermined: bool,
 ) -> Result<Recovery, offline::Error> {
-    let dirs = dirs.iter().map(|path| MemberDir::open(path, None));
+    let dirs = dirs.iter().map(|path| MemberDir::open(path));
     let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
     recovery.check_members()?;
     source.tails = recovery.undetermined();
@@ -216,7 +216,7 @@ pub(super) fn fatal(error: &offline::Error) -> Fatal {
         | E::Restored { .. }
         | E::NothingNew { .. }
         | E::NotHeld { .. } => Exit::CannotResume,
-        E::DatabaseFile(_) => Exit::DataDir,
+        E::DatabaseFile(error) => return Fatal::new(Exit::DataDir, with_causes(error)),
         E::Io { .. }
         | E::Wal { .. }
         | E::Suspect { .. }
@@ -231,13 +231,5 @@ pub(super) fn fatal(error: &offline::Error) -> Fatal {
         | E::Membership(_)
         | E::Entry(_) => Exit::Failed,
     };
-    let mut text = error.to_string();
-    if let E::DatabaseFile(error) = error {
-        let mut cause = std::error::Error::source(error);
-        while let Some(error) = cause {
-            text = format!("{text}: {error}");
-            cause = error.source();
-        }
-    }
-    Fatal::new(exit, text)
+    Fatal::new(exit, error)
 }

@@ -46,7 +46,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, Error> {
         compaction,
         records: keyspace.records,
         keys: keyspace.keys,
-        orphans: orphans.try_into().unwrap_or(u64::MAX),
+        orphans: orphans as u64,
         leases,
         auth,
         alarms,
@@ -126,7 +126,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
                     raft.index = RaftIndex(store::u64_be("the consistent index", value)?);
                 }
                 b"term" => raft.term = Some(Term(store::u64_be("the term", value)?)),
-                b"confState" => raft.conf_state = Some(store::conf_state(value)?),
+                b"confState" => raft.conf_state = Some(store::json(value)?),
                 b"storageVersion" => {
                     storage_version = Some(store::text("the storage version", value)?);
                 }
@@ -153,7 +153,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         })?;
         cluster.members.sort_by_key(|member| member.id);
         self.each("members_removed", Order::Key, |element| {
-            cluster.removed.push(store::removed_member(element.key)?);
+            cluster.removed.push(store::member_id(element.key)?);
             Ok(())
         })?;
         cluster.removed.sort_unstable();
@@ -162,7 +162,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
                 b"clusterVersion" => {
                     cluster.version = Some(store::text("the cluster version", value)?);
                 }
-                b"downgrade" => cluster.downgrade = Some(store::downgrade(value)?),
+                b"downgrade" => cluster.downgrade = Some(store::json(value)?),
                 _ => return Err(UNKNOWN_RECORD),
             }
             Ok(())
@@ -220,9 +220,8 @@ impl<'a, S: PageSource> Buckets<'a, S> {
                 return Ok(());
             }
             let record = Record::decode(element.value)?;
-            let offset = element.value_at + u64::try_from(record.value_at).unwrap_or(u64::MAX);
             let value = ValueAt {
-                offset,
+                offset: element.value_at + record.value_at as u64,
                 bytes: record.value_bytes.try_into().map_err(|_| LONG_VALUE)?,
             };
             collector.take(at, &record, value)

@@ -8,7 +8,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::bbolt::{self, PageSource};
+use super::bbolt::PageSource;
 use super::error::Error;
 
 /// The kind of a file, judged by its length.
@@ -48,7 +48,7 @@ pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<Form, Error> {
         return Ok(form);
     }
     let mut stored = [0; 32];
-    read_at(source, content, &mut stored)?;
+    source.fill(&mut stored, content)?;
     if hash(source, content)? != stored {
         return Err(Error::HashMismatch);
     }
@@ -63,27 +63,11 @@ pub fn hash<S: PageSource + ?Sized>(source: &S, bytes: u64) -> Result<[u8; 32], 
     while offset < bytes {
         let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
         buffer.truncate(left);
-        read_at(source, offset, &mut buffer)?;
+        source.fill(&mut buffer, offset)?;
         hash.update(&buffer);
-        offset += u64::try_from(buffer.len()).unwrap_or(u64::MAX);
+        offset += buffer.len() as u64;
     }
     Ok(hash.finalize().into())
-}
-
-fn read_at<S: PageSource + ?Sized>(
-    source: &S,
-    offset: u64,
-    buffer: &mut [u8],
-) -> Result<(), Error> {
-    let bytes = buffer.len();
-    let read = source.read_exact_at(buffer, offset);
-    read.map_err(|source| {
-        Error::Bbolt(bbolt::Error::Read {
-            offset,
-            bytes,
-            source,
-        })
-    })
 }
 
 const HASH_BYTES: u64 = 32;

@@ -8,7 +8,7 @@ use crate::pipeline::resolve::{Digest, DigestKey};
 
 pub fn value<S: PageSource + ?Sized>(source: &S, at: ValueAt) -> Result<Bytes, bbolt::Error> {
     let mut value = vec![0; as_size(at.bytes.into())];
-    read_at(source, at.offset, &mut value)?;
+    source.fill(&mut value, at.offset)?;
     Ok(value.into())
 }
 
@@ -37,12 +37,6 @@ impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
         }
     }
 
-    /// How many values are still to come.
-    #[must_use]
-    pub fn left(&self) -> usize {
-        self.wanted.len() - self.next
-    }
-
     pub fn next_value(&mut self) -> Result<Option<(T, &[u8])>, bbolt::Error> {
         let Some(&(at, name)) = self.wanted.get(self.next) else {
             return Ok(None);
@@ -51,7 +45,7 @@ impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
             let end = self.run_end(at);
             self.buffer.resize(as_size(end - at.offset), 0);
             self.buffer_at = at.offset;
-            read_at(self.source, at.offset, &mut self.buffer)?;
+            self.source.fill(&mut self.buffer, at.offset)?;
         }
         self.next += 1;
         Ok(Some((name, self.held(at).unwrap_or_default())))
@@ -85,30 +79,13 @@ pub fn digests<S: PageSource + ?Sized>(
     keys: &LiveKeys,
     key: &DigestKey,
 ) -> Result<Vec<Digest>, bbolt::Error> {
-    let wanted = keys.iter().map(|key| key.value).zip(0..).collect();
+    let wanted = keys.iter().map(|key| key.value).zip(0_usize..).collect();
     let mut values = Values::new(source, wanted);
     let mut digests = vec![Digest::from_bytes([0; 16]); keys.len()];
     while let Some((place, value)) = values.next_value()? {
-        let place: usize = place;
-        if let Some(slot) = digests.get_mut(place) {
-            *slot = key.digest(value);
-        }
+        digests[place] = key.digest(value);
     }
     Ok(digests)
-}
-
-fn read_at<S: PageSource + ?Sized>(
-    source: &S,
-    offset: u64,
-    buffer: &mut [u8],
-) -> Result<(), bbolt::Error> {
-    let bytes = buffer.len();
-    let read = source.read_exact_at(buffer, offset);
-    read.map_err(|source| bbolt::Error::Read {
-        offset,
-        bytes,
-        source,
-    })
 }
 
 fn end_of(at: ValueAt) -> u64 {

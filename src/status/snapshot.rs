@@ -48,20 +48,17 @@ impl SnapshotPage {
     }
 
     pub(super) fn of(board: &Board, joined: Option<&Joined>, now: Instant) -> Option<Self> {
-        let transfer = joined.and_then(|joined| {
-            let progress = joined.transport.snapshot_progress();
-            progress.borrow().clone()
-        });
+        let transfer = joined.and_then(|joined| joined.transport.snapshot_progress());
         let install = board.replica.install.borrow().clone();
         let index = transfer.as_ref().map(|transfer| transfer.index);
         let index = index.or(install.as_ref().map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
         let stage = match (&install, transfer.as_ref().map(|transfer| &transfer.phase)) {
             (Some(install), _) => install.stage.name().to_owned(),
-            (None, Some(Phase::Failed { why, .. })) => format!("failed: {why}"),
+            (None, Some(Phase::Failed { why })) => format!("failed: {why}"),
             (None, Some(Phase::Cancelled(why))) => format!("cancelled: {why}"),
             (None, Some(Phase::Receiving)) => "receiving".to_owned(),
-            (None, Some(Phase::Held { .. } | Phase::Installed) | None) => "received".to_owned(),
+            (None, Some(Phase::Held | Phase::Installed) | None) => "received".to_owned(),
         };
         let began = install.as_ref().map(|install| install.began);
         let began = began.or(transfer.as_ref().map(|transfer| transfer.began));

@@ -14,8 +14,8 @@ mod ends;
 mod error;
 mod fault;
 mod files;
-mod guard;
 mod handshake;
+pub mod http;
 mod key;
 mod link;
 mod ours;
@@ -30,7 +30,6 @@ mod x509;
 
 pub use error::Error;
 pub use files::{Error as FilesError, shown as shown_path};
-pub use guard::Guarded;
 pub use link::{Link, MinVersion, Pair, Settings};
 pub use port::Port;
 pub use store::{Alarm, Tls, View};

@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::guard::Guarded;
 use super::store::Tls;
 use super::stream::Stream;
 
@@ -175,7 +174,7 @@ impl Place {
         let who = self.address.to_string();
         let accepting = Box::pin(Stream::accept(tcp, &who, self.port.tls.as_ref()));
         let stream = match timeout(HEAD_TIMEOUT, accepting).await {
-            Ok(Ok(Some(stream))) => Guarded::from(stream),
+            Ok(Ok(Some(stream))) => stream.with_write_timeout(),
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => return self.port.refuse(self.address, error.to_string()),
         };

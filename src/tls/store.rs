@@ -95,26 +95,27 @@ impl Tls {
         let files = Files::read(&self.settings);
         let mut state = self.state();
         state.read_at = Instant::now();
-        let unusable = match files {
-            Ok(files) if files.digest() == state.digest => None,
-            Ok(files) => match Material::of(&self.settings, &files) {
-                Ok(material) => match material.not_yet_valid(SystemTime::now()) {
-                    None => {
-                        state.digest = files.digest();
-                        state.material = Arc::new(material);
-                        let expires = state.material.expires().map(shown).unwrap_or_default();
-                        let link = self.settings.link.name();
-                        tracing::info!(link, expires, "certificates were replaced");
-                        None
-                    }
-                    not_yet_valid => not_yet_valid,
-                },
-                Err(error) => Some(error.to_string()),
-            },
-            Err(error) => Some(error.to_string()),
-        };
+        let unusable = self.replace(&mut state, files).err();
         let since = state.unusable.as_ref().map(|(_, since)| *since);
         state.unusable = unusable.map(|why| (why, since.unwrap_or_else(Instant::now)));
+    }
+
+    /// Switches to the new files, or says why they are unusable.
+    fn replace(&self, state: &mut State, files: Result<Files, Error>) -> Result<(), String> {
+        let files = files.map_err(|error| error.to_string())?;
+        if files.digest() == state.digest {
+            return Ok(());
+        }
+        let material = Material::of(&self.settings, &files).map_err(|error| error.to_string())?;
+        if let Some(why) = material.not_yet_valid(SystemTime::now()) {
+            return Err(why);
+        }
+        let expires = material.expires().map(shown).unwrap_or_default();
+        let link = self.settings.link.name();
+        tracing::info!(link, expires, "certificates were replaced");
+        state.digest = files.digest();
+        state.material = Arc::new(material);
+        Ok(())
     }
 
     /// The common name of our certificate: the user that it logs in.
@@ -134,11 +135,8 @@ impl Tls {
             let alarm = self.view(SystemTime::now()).alarm;
             if alarm != told {
                 match &alarm {
-                    Some(Alarm {
-                        is_late: true,
-                        text,
-                    }) => tracing::error!(link, "{text}"),
-                    Some(Alarm { text, .. }) => tracing::warn!(link, "{text}"),
+                    Some(alarm) if alarm.is_late => tracing::error!(link, "{}", alarm.text),
+                    Some(alarm) => tracing::warn!(link, "{}", alarm.text),
                     None => tracing::info!(link, "certificates are in order again"),
                 }
                 told = alarm;

@@ -5,10 +5,13 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsStream;
+use tokio_util::either::Either;
 
 use super::ends::Ends;
 use super::error::Error;
@@ -16,24 +19,23 @@ use super::probe::{ALERT, HANDSHAKE};
 use super::store::Tls;
 use super::target::Target;
 
-/// A connection of either direction.
-#[derive(Debug)]
+/// The same as etcd members use.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub struct Stream {
     inner: Inner,
     beginning: Beginning,
     refusal: Refusal,
     /// The server, if it is to speak gRPC.
     grpc_server: Option<String>,
+    has_write_timeout: bool,
+    write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 /// Why the server refused a connection, for callers whose library only reports it as closed.
 pub type Refusal = Arc<OnceLock<String>>;
 
-#[derive(Debug)]
-enum Inner {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
+type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The start of an outgoing connection. A refusal arrives in place of the first response.
 enum Beginning {
@@ -43,6 +45,23 @@ enum Beginning {
 }
 
 impl Stream {
+    fn new(inner: Inner, beginning: Beginning, grpc_server: Option<String>) -> Self {
+        Self {
+            inner,
+            beginning,
+            refusal: Refusal::default(),
+            grpc_server,
+            has_write_timeout: false,
+            write_deadline: None,
+        }
+    }
+
+    /// Makes writes fail once the other end has stopped reading.
+    pub(super) fn with_write_timeout(mut self) -> Self {
+        self.has_write_timeout = true;
+        self
+    }
+
     /// `protocol` is for ALPN.
     pub async fn connect(
         target: &Target,
@@ -67,20 +86,17 @@ impl Stream {
         let (inner, ends) = match (target.is_tls, tls) {
             (false, _) => {
                 let ends = Ends::new(who, None, None, &tcp);
-                (Inner::Plain(tcp), ends)
+                (Either::Left(tcp), ends)
             }
             (true, Some(tls)) => {
                 let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
-                (Inner::Tls(Box::new(stream)), ends)
+                (Either::Right(Box::new(stream)), ends)
             }
             (true, None) => return Err(Error::NotSetUp(who.to_owned())),
         };
-        Ok(Self {
-            inner,
-            beginning: Beginning::Waiting(Box::new(ends)),
-            refusal: Refusal::default(),
-            grpc_server: (protocol == Some(b"h2")).then(|| who.to_owned()),
-        })
+        let beginning = Beginning::Waiting(Box::new(ends));
+        let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
+        Ok(Self::new(inner, beginning, grpc_server))
     }
 
     #[must_use]
@@ -104,19 +120,14 @@ impl Stream {
             return Ok(None);
         }
         let inner = match tls {
-            Some(tls) => Inner::Tls(Box::new(tls.accept(tcp, who).await?)),
+            Some(tls) => Either::Right(Box::new(tls.accept(tcp, who).await?)),
             None if first == [HANDSHAKE] => {
                 let who = who.to_owned();
                 return Err(Error::TlsClient { who });
             }
-            None => Inner::Plain(tcp),
+            None => Either::Left(tcp),
         };
-        Ok(Some(Self {
-            inner,
-            beginning: Beginning::Over,
-            refusal: Refusal::default(),
-            grpc_server: None,
-        }))
+        Ok(Some(Self::new(inner, Beginning::Over, None)))
     }
 }
 
@@ -130,27 +141,39 @@ fn set_up(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_nodelay(true)
 }
 
-impl Inner {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self {
-            Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
-            Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
-        }
-    }
-}
-
 impl Stream {
-    /// Passes on what came of a read or a write; if that was the first sign that the server does
-    /// not take the connection, only when it is known why.
-    fn judge<T>(
+    fn poll_output<T>(
         &mut self,
         cx: &mut Context<'_>,
-        outcome: Poll<Result<T, Option<io::Error>>>,
+        output: impl FnOnce(Pin<&mut Inner>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let error = match ready!(outcome) {
-            Ok(done) => return Poll::Ready(Ok(done)),
-            Err(error) => error,
+        if self.is_asking() {
+            return self.poll_asking(cx);
+        }
+        let outcome = match output(Pin::new(&mut self.inner), cx) {
+            Poll::Ready(Err(error)) => self.fail(cx, Some(error)),
+            outcome @ (Poll::Ready(Ok(_)) | Poll::Pending) => outcome,
         };
+        self.limit_wait(cx, outcome)
+    }
+
+    fn limit_wait<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        outcome: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if outcome.is_ready() || !self.has_write_timeout {
+            self.write_deadline = None;
+            return outcome;
+        }
+        let start = || Box::pin(sleep(WRITE_TIMEOUT));
+        let deadline = self.write_deadline.get_or_insert_with(start);
+        ready!(deadline.as_mut().poll(cx));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    /// Reports an error, or the end of the stream. Before the first response, diagnoses it first.
+    fn fail<T>(&mut self, cx: &mut Context<'_>, error: Option<io::Error>) -> Poll<io::Result<T>> {
         match std::mem::replace(&mut self.beginning, Beginning::Over) {
             Beginning::Waiting(ends) => {
                 let is_grpc = self.grpc_server.is_some();
@@ -192,26 +215,23 @@ impl AsyncRead for Stream {
         }
         let before = buf.filled().len();
         if matches!(this.beginning, Beginning::Over) || buf.remaining() == 0 {
-            return this.inner.poll_read(cx, buf);
+            return Pin::new(&mut this.inner).poll_read(cx, buf);
         }
-        let read = ready!(this.inner.poll_read(cx, buf));
-        if buf.filled().get(before) == Some(&b'H')
+        let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));
+        let first = buf.filled().get(before).copied();
+        if first == Some(b'H')
             && let Some(who) = this.grpc_server.take()
         {
             // An HTTP/1 response, as peer ports send.
             let _known = this.refusal.set(Error::PeerPort { who }.to_string());
         }
-        let is_alert = |byte| byte == ALERT && matches!(this.inner, Inner::Plain(_));
-        if buf
-            .filled()
-            .get(before)
-            .is_some_and(|byte| !is_alert(*byte))
-        {
+        let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
+        if first.is_some() && !is_alert {
             this.beginning = Beginning::Over;
             return Poll::Ready(read);
         }
         buf.set_filled(before);
-        this.judge(cx, Poll::Ready(Err(read.err())))
+        this.fail(cx, read.err())
     }
 }
 
@@ -229,15 +249,8 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        if this.is_asking() {
-            return this.poll_asking(cx);
-        }
-        let written = match &mut this.inner {
-            Inner::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, slices),
-            Inner::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, slices),
-        };
-        this.judge(cx, written.map_err(Some))
+        self.get_mut()
+            .poll_output(cx, |inner, cx| inner.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -245,31 +258,18 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.is_asking() {
-            return this.poll_asking(cx);
-        }
-        let flushed = match &mut this.inner {
-            Inner::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
-            Inner::Tls(tls) => Pin::new(tls).poll_flush(cx),
-        };
-        this.judge(cx, flushed.map_err(Some))
+        self.get_mut().poll_output(cx, AsyncWrite::poll_flush)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().inner {
-            Inner::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
-            Inner::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
-        }
+        let this = self.get_mut();
+        let shut = Pin::new(&mut this.inner).poll_shutdown(cx);
+        this.limit_wait(cx, shut)
     }
 }
 
-impl fmt::Debug for Beginning {
+impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Over => "Over",
-            Self::Waiting(_) => "Waiting",
-            Self::Asking(_) => "Asking",
-        })
+        f.debug_tuple("Stream").field(&self.inner).finish()
     }
 }

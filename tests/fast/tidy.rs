@@ -15,7 +15,7 @@ const IMPORTS: &[(&str, &str)] = &[
     ("pipeline", "etcd"),
     ("ledger", "etcd pipeline"),
     ("snapshot", "etcd pipeline"),
-    ("peer", "etcd tls"),
+    ("peer", "etcd exit tls"),
     ("learner", "etcd exit peer pipeline"),
     ("replica", "client etcd exit ledger pipeline snapshot tls"),
     ("config", "client etcd exit pipeline replica tls"),

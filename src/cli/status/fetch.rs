@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::Request;
-use hyper_util::rt::TokioIo;
 
 use super::Args;
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
-use crate::tls::{Link, Pair, Settings, Stream, Target, Tls};
+use crate::tls::http::{HttpCall, HttpError};
+use crate::tls::{Link, Pair, Settings, Tls};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -23,10 +21,8 @@ pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), F
         );
         Fatal::new(Exit::CannotTell, message)
     };
-    let body = tokio::time::timeout(PATIENCE, Box::pin(ask(args, address)))
-        .await
-        .map_err(|_| failed(format!("nothing within {PATIENCE:?}")))?
-        .map_err(|error| failed(format!("{error:#}")))?;
+    let body = ask(args, address).await;
+    let body = body.map_err(|error| failed(format!("{error:#}")))?;
     let page = serde_json::from_slice(&body);
     let page = page.map_err(|error| {
         failed(format!(
@@ -50,24 +46,13 @@ async fn ask(args: &Args, address: &str) -> anyhow::Result<Bytes> {
         None => None,
     };
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let target = Target::parse(&format!("{scheme}://{address}"))?;
-    let stream = Stream::connect(&target, tls.as_ref(), None).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/status")
-        .header("host", address)
-        .body(Empty::<Bytes>::new())?;
-    // Queued before the connection is looked at, which passes on why it broke only to a request.
-    let answering = sender.send_request(request);
-    tokio::spawn(connection);
-    let response = answering.await?;
-    anyhow::ensure!(
-        response.status().is_success(),
-        "it answers {}",
-        response.status()
-    );
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
-        .collect()
-        .await;
-    Ok(body.map_err(|error| anyhow::anyhow!("{error}"))?.to_bytes())
+    let url = format!("{scheme}://{address}");
+    let sending = HttpCall::get("/status").send(tls.as_ref(), &url, PATIENCE, ANSWER_BYTES_MAX);
+    match sending.await {
+        Ok(reply) if reply.status.is_success() => Ok(reply.body),
+        Ok(reply) => anyhow::bail!("it answers {}", reply.status),
+        Err(HttpError::Timeout { waited }) => anyhow::bail!("nothing within {waited:?}"),
+        Err(HttpError::Exchange(error)) => Err(error.into()),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -1,6 +1,7 @@
 //! Brings the standby to where entries can go on: to the state of a snapshot, or to nothing.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 
 use super::App;
 use super::stream::{Session, Source};
@@ -8,7 +9,7 @@ use crate::config::OnNewHistory;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::learner::{Cut, Delivery};
-use crate::peer::snapshot::Database;
+use crate::peer::snapshot::SpoolFile;
 use crate::replica::Replica;
 use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
@@ -36,7 +37,7 @@ impl App {
         &self,
         session: &mut Session,
         replica: &mut Replica<Etcd>,
-        (database, at): (Database, Cut),
+        (database, at): (Arc<SpoolFile>, Cut),
         source: &mut Source,
     ) -> Result<ControlFlow<Option<Halt>>, Fatal> {
         self.turn.board.phase.send_replace(Phase::Installing(None));

@@ -15,7 +15,6 @@ use super::record::{CRC, Record, envelope};
 /// etcd `server/etcdserver/api/rafthttp/message.go`, `readBytesLimit`.
 pub(super) const RECORD_BYTES_MAX: u64 = 512 << 20;
 
-#[derive(Debug)]
 pub(super) struct Decoder<R> {
     pub(super) segment: Segment<R>,
     /// Where the next frame begins.

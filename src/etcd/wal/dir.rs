@@ -8,8 +8,6 @@ use super::error::Error;
 use super::former::{Former, MAGIC};
 use super::name::SegmentName;
 use super::reading::{Segment, Segments};
-use super::survey::Wal;
-use crate::etcd::pb::raftpb;
 
 /// A folder with WAL files, or a file with a log that release 61993ad captured.
 #[derive(Clone, Debug)]
@@ -17,22 +15,6 @@ pub struct Directory {
     path: PathBuf,
     /// Files with lower numbers are left out.
     first_sequence: u64,
-}
-
-/// One of its files.
-#[derive(Debug)]
-pub enum Reader {
-    Wal(BufReader<File>),
-    Former(Former<BufReader<File>>),
-}
-
-impl Read for Reader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Wal(file) => file.read(buffer),
-            Self::Former(log) => log.read(buffer),
-        }
-    }
 }
 
 /// Few files are read at a time, and each from its beginning to its end.
@@ -54,19 +36,6 @@ pub fn locate(path: &Path) -> Result<Directory, Error> {
     })
 }
 
-/// The entries of a stopped member that its own log says are committed, from the first one that it
-/// still has. `path` is as for [`locate`]. They are held in memory: this is for small logs.
-///
-/// After a clean stop these are all entries. A member that was killed may have more in its log, and
-/// the last writes may be among those: see [`Wal::commit`] and [`Wal::entries`].
-///
-/// # Errors
-/// [`Error`].
-pub fn collect_committed(path: &Path) -> Result<Vec<raftpb::Entry>, Error> {
-    let wal = Wal::open(locate(path)?)?;
-    wal.entries(wal.first(), wal.commit())?.collect()
-}
-
 impl Directory {
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
@@ -85,7 +54,7 @@ impl Directory {
 }
 
 impl Segments for Directory {
-    type Reader = Reader;
+    type Reader = Box<dyn Read + Send + Sync>;
 
     fn names(&self) -> Result<Vec<SegmentName>, Error> {
         let failed = |source| Error::Io {
@@ -119,13 +88,13 @@ impl Segments for Directory {
             return Ok(Segment {
                 // The converted length is unknown, so the reader signals the end.
                 length: u64::MAX,
-                reader: Reader::Former(Former::new(file)),
+                reader: Box::new(Former::new(file)),
             });
         }
         let (file, length) = open(&self.path.join(name.to_string()))?;
         Ok(Segment {
             length,
-            reader: Reader::Wal(file),
+            reader: Box::new(file),
         })
     }
 

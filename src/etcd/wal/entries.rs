@@ -13,7 +13,6 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb;
 
 /// Streams entries. It ends with the first error.
-#[derive(Debug)]
 pub struct Entries<'a, S: Segments> {
     segments: &'a S,
     /// Files that are still to be read.
@@ -87,9 +86,7 @@ impl<'a, S: Segments> Entries<'a, S> {
             let name = *name;
             let entry = match decoder.next().map_err(|error| io(name, "read", error))? {
                 Step::Record(Record::Entry(entry)) => entry,
-                Step::Record(
-                    Record::Crc | Record::Metadata(_) | Record::State(_) | Record::Snapshot(_),
-                ) => continue,
+                Step::Record(_) => continue,
                 Step::Eof | Step::Zero => {
                     self.chain = decoder.chain;
                     self.decoder = None;

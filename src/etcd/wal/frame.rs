@@ -40,18 +40,10 @@ impl Length {
 /// True if the part of `data` on any one sector is all zero, which marks an unwritten sector.
 /// `data` starts at `offset` in the file.
 pub(super) fn lacks_a_sector(data: &[u8], offset: u64) -> bool {
-    let mut rest = data;
     let sector = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-    let mut room = sector(SECTOR_BYTES - offset % SECTOR_BYTES);
-    while !rest.is_empty() {
-        let (chunk, after) = rest.split_at(room.min(rest.len()));
-        if chunk.iter().all(|byte| *byte == 0) {
-            return true;
-        }
-        rest = after;
-        room = sector(SECTOR_BYTES);
-    }
-    false
+    let (first, rest) = data.split_at(sector(SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len()));
+    let mut parts = std::iter::once(first).chain(rest.chunks(sector(SECTOR_BYTES)));
+    !data.is_empty() && parts.any(|part| part.iter().all(|byte| *byte == 0))
 }
 
 #[cfg(test)]

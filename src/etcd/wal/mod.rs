@@ -36,11 +36,12 @@ mod survey;
 mod tests;
 mod writer;
 
-pub use dir::{Directory, collect_committed, locate};
+pub use dir::{Directory, locate};
 pub use entries::Entries;
 pub use error::{Error, Problem};
 pub use log::Gap;
 pub use name::SegmentName;
+pub(crate) use name::number_pair;
 pub use reading::{MemorySegments, Segment, Segments};
 pub use record::{HardState, Metadata, Snapshot};
 pub use survey::{End, Wal};

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::etcd::ids::parse_hex;
+
 /// `<sequence>-<index>.wal`, each in 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
@@ -15,11 +17,8 @@ impl SegmentName {
     /// aside (`.wal.broken`).
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
-        Some(Self {
-            sequence: digits(sequence)?,
-            index: digits(index)?,
-        })
+        let (sequence, index) = number_pair(name.strip_suffix(".wal")?)?;
+        Some(Self { sequence, index })
     }
 
     /// Sorts the files, and drops those before a gap in the sequence, which no longer belong to the
@@ -46,11 +45,11 @@ impl fmt::Display for SegmentName {
     }
 }
 
-fn digits(text: &str) -> Option<u64> {
-    if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    u64::from_str_radix(text, 16).ok()
+/// Parses the stem of a `.wal` or `.snap` file: two numbers of 16 hexadecimal digits.
+pub(crate) fn number_pair(stem: &str) -> Option<(u64, u64)> {
+    let (first, second) = stem.split_once('-')?;
+    let number = |text: &str| parse_hex(text).filter(|_| text.len() == 16);
+    number(first).zip(number(second))
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The five kinds of records. Pure.
 
 use bytes::Bytes;
-use prost::Message as _;
 
 use super::error::Problem;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
@@ -137,8 +136,5 @@ fn counted(what: &'static str, number: u64) -> Result<u64, Problem> {
 
 /// Reads the envelope of a record.
 pub(super) fn envelope(bytes: Bytes) -> Result<storagepb::Record, Problem> {
-    storagepb::Record::decode(bytes).map_err(|error| Problem::Undecodable {
-        what: "a record",
-        why: error.to_string(),
-    })
+    decode("a record", bytes)
 }

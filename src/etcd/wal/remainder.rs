@@ -37,11 +37,6 @@ pub(super) fn after_record<R: Read>(
     rest(decoder)
 }
 
-/// Looks at what follows a length of zero.
-pub(super) fn after_zero<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
-    rest(decoder)
-}
-
 /// After a length that exceeds the file. A truncated file has the start of the record there, so
 /// only further records show that the length itself is wrong.
 pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
@@ -56,7 +51,7 @@ const CHUNK_BYTES: u64 = 1 << 16;
 const GLANCE_BYTES: usize = 8 + 2 + 6 + 6;
 
 /// Reads the rest of the file, which begins where a frame could begin.
-fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
+pub(super) fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
     let mut found = Remainder::Nothing;
     let mut window: Vec<u8> = Vec::new();
     loop {
@@ -118,14 +113,7 @@ fn looks_like_a_frame(bytes: &[u8]) -> bool {
 
 /// A varint of at most five bytes.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..35).step_by(7) {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        if *byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+    let before = bytes.len();
+    let number = prost::encoding::decode_varint(bytes).ok()?;
+    (before - bytes.len() <= 5).then_some(number)
 }

@@ -9,7 +9,7 @@ use super::log::{Gap, Log};
 use super::name::SegmentName;
 use super::reading::Segments;
 use super::record::{HardState, Metadata, Record, Snapshot};
-use super::remainder::{Remainder, after_length, after_record, after_zero};
+use super::remainder::{Remainder, after_length, after_record, rest};
 use super::writer::Writer;
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::version::Version;
@@ -255,7 +255,7 @@ impl Pass {
                 // Files get their names when their head is written.
                 Step::Eof => return Err(damaged(name, offset, Problem::NoHead)),
                 Step::Zero => {
-                    let after = after_zero(&mut decoder);
+                    let after = rest(&mut decoder);
                     let end = match after.map_err(|error| io(name, "read", error))? {
                         Remainder::Nothing if at_head => {
                             return Err(damaged(name, offset, Problem::NoHead));
@@ -297,10 +297,7 @@ impl Pass {
             Record::Snapshot(snapshot) => {
                 self.log.snapshot(&snapshot);
                 if let Some(release) = snapshot.release
-                    && self
-                        .releases
-                        .last()
-                        .is_none_or(|(_, last)| *last != release)
+                    && self.releases.last().map(|last| last.1) != Some(release)
                 {
                     if self.releases.len() == SNAPSHOTS_MAX {
                         return Err(Problem::TooMany(SNAPSHOTS_MAX, "releases"));

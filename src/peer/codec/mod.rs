@@ -7,9 +7,7 @@
 //! # Source
 //! etcd 3.3 to 3.7 `rafthttp/msg_codec.go`, `rafthttp/msgappv2_codec.go`.
 
-mod buffer;
-mod message;
-mod msgapp;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -20,8 +18,14 @@ use crate::etcd::pb::raftpb::Message;
 use crate::etcd::schema::{self, Finding, Schema};
 use crate::etcd::wire::Fields;
 
-pub use message::{LINK_HEARTBEAT_MESSAGE, MessageDecoder, encode_message};
-pub use msgapp::{LINK_HEARTBEAT_MSGAPP, MsgAppDecoder};
+pub use stream::StreamDecoder;
+
+/// The shortest link heartbeat of the message stream that every release accepts: a raft heartbeat
+/// without sender or receiver.
+pub const LINK_HEARTBEAT_MESSAGE: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 2, 0x08, 0x08];
+
+/// The only frame we ever write to a msgapp stream.
+pub const LINK_HEARTBEAT_MSGAPP: &[u8] = &[0];
 
 /// The protocol's own limit on one message of the message stream, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;
@@ -59,10 +63,19 @@ pub enum Error {
     Decode(#[from] prost::DecodeError),
 }
 
+/// Encodes one frame of the message stream.
+#[must_use]
+pub fn encode_message(message: &Message) -> Bytes {
+    let mut frame = (message.encoded_len() as u64).to_be_bytes().to_vec();
+    frame.extend(message.encode_to_vec());
+    frame.into()
+}
+
 /// `limit_bytes` bounds the length of the message plus 64 bytes for each entry.
 pub fn decode_message(bytes: Bytes, limit_bytes: usize) -> Result<Message, Error> {
     check_fields(&schema::RAFTPB_MESSAGE, "raftpb.Message", &bytes)?;
-    check_cost(bytes.len(), entry_count(&bytes), limit_bytes)?;
+    let overhead = entry_count(&bytes).saturating_mul(ENTRY_COST_BYTES);
+    check_length(bytes.len().saturating_add(overhead) as u64, limit_bytes)?;
     Ok(Message::decode(bytes)?)
 }
 
@@ -83,29 +96,12 @@ fn entry_count(message: &[u8]) -> usize {
     numbers.filter(|(number, _)| *number == ENTRIES).count()
 }
 
-fn check_cost(frame_bytes: usize, entries: usize, limit_bytes: usize) -> Result<(), Error> {
-    let cost = frame_bytes.saturating_add(entries.saturating_mul(ENTRY_COST_BYTES));
-    if cost > limit_bytes {
-        return Err(too_long(wide(cost), limit_bytes));
+fn check_length(claimed_bytes: u64, limit_bytes: usize) -> Result<usize, Error> {
+    match usize::try_from(claimed_bytes) {
+        Ok(length) if length <= limit_bytes => Ok(length),
+        _ => Err(Error::TooLong {
+            claimed_bytes,
+            limit_bytes: limit_bytes as u64,
+        }),
     }
-    Ok(())
-}
-
-/// Reads a length the other side claims, once it is known to be within the limit.
-fn check_length(claimed: u64, limit_bytes: usize) -> Result<usize, Error> {
-    usize::try_from(claimed)
-        .ok()
-        .filter(|length| *length <= limit_bytes)
-        .ok_or_else(|| too_long(claimed, limit_bytes))
-}
-
-fn too_long(claimed_bytes: u64, limit_bytes: usize) -> Error {
-    Error::TooLong {
-        claimed_bytes,
-        limit_bytes: wide(limit_bytes),
-    }
-}
-
-fn wide(n: usize) -> u64 {
-    u64::try_from(n).unwrap_or(u64::MAX)
 }

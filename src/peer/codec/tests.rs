@@ -16,8 +16,8 @@ fn hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-fn msgapp() -> MsgAppDecoder {
-    MsgAppDecoder::new(LEADER, US, LIMIT)
+fn msgapp() -> StreamDecoder {
+    StreamDecoder::msgapp(LEADER, US, LIMIT)
 }
 
 fn read_msgapp(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
@@ -33,7 +33,7 @@ fn read_msgapp(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
 }
 
 fn read_messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
-    let mut decoder = MessageDecoder::new(LIMIT);
+    let mut decoder = StreamDecoder::message(LIMIT);
     let mut frames = Vec::new();
     for chunk in bytes.chunks(chunk_bytes.max(1)) {
         decoder.push(chunk);
@@ -253,7 +253,7 @@ fn an_unknown_field_stops_either_stream() {
 #[test]
 fn absurd_claims_are_refused_and_allocate_nothing() {
     for claim in ["0000000000100001", "4000000000000000", "ffffffffffffffff"] {
-        let mut decoder = MessageDecoder::new(LIMIT);
+        let mut decoder = StreamDecoder::message(LIMIT);
         decoder.push(&hex(claim));
         assert!(
             matches!(decoder.next_frame(), Err(Error::TooLong { .. })),
@@ -277,10 +277,14 @@ fn absurd_claims_are_refused_and_allocate_nothing() {
             "{claim}"
         );
     }
-    let mut decoder = MessageDecoder::new(MESSAGE_BYTES_MAX);
+    let mut decoder = StreamDecoder::message(MESSAGE_BYTES_MAX);
     decoder.push(&hex("000000001f000000"));
     assert_eq!(decoder.next_frame(), Ok(None));
-    assert!(decoder.capacity() < 1024, "{}", decoder.capacity());
+    assert!(
+        decoder.buffer.capacity() < 1024,
+        "{}",
+        decoder.buffer.capacity()
+    );
 }
 
 #[test]
@@ -440,11 +444,11 @@ proptest! {
         let mut decoder = msgapp();
         decoder.push(&bytes);
         while let Ok(Some(_)) = decoder.next_frame() {}
-        prop_assert!(decoder.capacity() <= 2 * bytes.len() + 64);
-        let mut decoder = MessageDecoder::new(LIMIT);
+        prop_assert!(decoder.buffer.capacity() <= 2 * bytes.len() + 64);
+        let mut decoder = StreamDecoder::message(LIMIT);
         decoder.push(&framed);
         while let Ok(Some(_)) = decoder.next_frame() {}
-        prop_assert!(decoder.capacity() <= 2 * framed.len() + 64);
+        prop_assert!(decoder.buffer.capacity() <= 2 * framed.len() + 64);
     }
 
     /// What the walk lets through, the decoder reads without losing anything.

@@ -6,12 +6,8 @@
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/stream.go` dial, `util.go` checkPostResponse.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
-use bytes::Bytes;
-use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use axum::body::Body;
+use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 
 use super::stream::ServedStream;
@@ -20,7 +16,7 @@ use crate::peer::handshake::Refusal;
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("cut the connection")]
-pub(super) struct Cut;
+pub(crate) struct Cut;
 
 /// Every status that we answer with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,19 +33,6 @@ pub(super) enum Status {
 }
 
 impl Status {
-    #[cfg(test)]
-    const ALL: [Self; 9] = [
-        Self::Ok,
-        Self::NoContent,
-        Self::BadRequest,
-        Self::NotFound,
-        Self::MethodNotAllowed,
-        Self::PreconditionFailed,
-        Self::TooLarge,
-        Self::Refused,
-        Self::Unavailable,
-    ];
-
     fn code(self) -> StatusCode {
         match self {
             Self::Ok => StatusCode::OK,
@@ -65,34 +48,37 @@ impl Status {
     }
 }
 
-/// An answer to be written.
 pub(super) struct Answer {
     status: Status,
     headers: HeaderMap,
-    body: ReplyBody,
+    body: Body,
 }
 
 impl Answer {
-    /// A line of text, newline added.
-    pub(super) fn text(status: Status, text: &str) -> Self {
-        Self::whole(
+    fn new(status: Status, body: Body) -> Self {
+        Self {
             status,
-            "text/plain; charset=utf-8",
-            format!("{text}\n").into(),
-        )
+            headers: HeaderMap::new(),
+            body,
+        }
     }
 
-    /// 200 with JSON.
+    fn header(mut self, name: HeaderName, value: &'static str) -> Self {
+        self.headers.insert(name, HeaderValue::from_static(value));
+        self
+    }
+
+    pub(super) fn text(status: Status, text: &str) -> Self {
+        Self::new(status, format!("{text}\n").into())
+            .header(CONTENT_TYPE, "text/plain; charset=utf-8")
+    }
+
     pub(super) fn json(json: &serde_json::Value) -> Self {
-        Self::whole(Status::Ok, "application/json", format!("{json}\n").into())
+        Self::new(Status::Ok, format!("{json}\n").into()).header(CONTENT_TYPE, "application/json")
     }
 
     pub(super) fn taken() -> Self {
-        Self {
-            status: Status::NoContent,
-            headers: HeaderMap::new(),
-            body: ReplyBody::Whole(None),
-        }
+        Self::new(Status::NoContent, Body::empty())
     }
 
     pub(super) fn not_found() -> Self {
@@ -100,11 +86,7 @@ impl Answer {
     }
 
     pub(super) fn only(method: &'static str) -> Self {
-        let mut answer = Self::text(Status::MethodNotAllowed, "Method Not Allowed");
-        answer
-            .headers
-            .insert(ALLOW, HeaderValue::from_static(method));
-        answer
+        Self::text(Status::MethodNotAllowed, "Method Not Allowed").header(ALLOW, method)
     }
 
     pub(super) fn refusal(refusal: Refusal) -> Self {
@@ -116,11 +98,7 @@ impl Answer {
     }
 
     pub(super) fn stream(stream: ServedStream) -> Self {
-        Self {
-            status: Status::Ok,
-            headers: HeaderMap::new(),
-            body: ReplyBody::Stream(Box::new(stream)),
-        }
+        Self::new(Status::Ok, Body::new(stream))
     }
 
     pub(super) fn with(mut self, headers: HeaderMap) -> Self {
@@ -130,106 +108,12 @@ impl Answer {
 
     /// Closes the connection: members would otherwise keep it for minutes, and lose a message
     /// whenever we close it first.
-    pub(super) fn into_response(self) -> Response<ReplyBody> {
+    pub(super) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status.code();
         *response.headers_mut() = self.headers;
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);
         response
-    }
-
-    fn whole(status: Status, content_type: &'static str, body: Bytes) -> Self {
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        Self {
-            status,
-            headers,
-            body: ReplyBody::Whole(Some(body)),
-        }
-    }
-}
-
-/// The body of an answer of ours.
-pub(super) enum ReplyBody {
-    /// All of it, until it is taken.
-    Whole(Option<Bytes>),
-    /// A stream; boxed because it is far larger.
-    Stream(Box<ServedStream>),
-}
-
-impl Body for ReplyBody {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match self.get_mut() {
-            Self::Whole(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
-            Self::Stream(stream) => Pin::new(stream.as_mut()).poll_frame(cx),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Whole(bytes) => bytes.is_none(),
-            Self::Stream(_) => false,
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Whole(bytes) => {
-                let length = bytes.as_ref().map_or(0, Bytes::len);
-                SizeHint::with_exact(u64::try_from(length).unwrap_or(u64::MAX))
-            }
-            Self::Stream(_) => SizeHint::default(),
-        }
-    }
-}
-
-/// The last look at an answer before it leaves: a status that is not ours, wherever it may come
-/// from, becomes a 500. True if it had to.
-pub(super) fn seal(response: &mut Response<ReplyBody>) -> bool {
-    let is_ours = matches!(
-        response.status(),
-        StatusCode::OK
-            | StatusCode::NO_CONTENT
-            | StatusCode::BAD_REQUEST
-            | StatusCode::NOT_FOUND
-            | StatusCode::METHOD_NOT_ALLOWED
-            | StatusCode::PRECONDITION_FAILED
-            | StatusCode::PAYLOAD_TOO_LARGE
-            | StatusCode::INTERNAL_SERVER_ERROR
-            | StatusCode::SERVICE_UNAVAILABLE
-    );
-    if !is_ours {
-        *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-    }
-    !is_ours
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_status_of_ours_passes_the_seal_and_no_other() {
-        for status in Status::ALL {
-            let mut response = Answer::text(status, "x").into_response();
-            assert!(!seal(&mut response), "{status:?}");
-            assert_eq!(response.status(), status.code());
-        }
-        let ours = Status::ALL.map(Status::code);
-        for code in 100..1000 {
-            let code = StatusCode::from_u16(code).unwrap();
-            let mut response = Response::new(ReplyBody::Whole(None));
-            *response.status_mut() = code;
-            assert_eq!(seal(&mut response), !ours.contains(&code));
-            assert!(ours.contains(&response.status()), "{code} leaves");
-        }
-        assert!(!ours.contains(&StatusCode::FORBIDDEN) && !ours.contains(&StatusCode::GONE));
     }
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use tokio::time::{Instant, timeout, timeout_at};
-
-use crate::peer::memory::{Memory, Room};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
@@ -23,59 +22,71 @@ pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A body, which takes its room until it is dropped.
-#[derive(Debug)]
-pub(super) struct Whole<'a> {
-    pub(super) bytes: Bytes,
-    _room: Room<'a>,
+/// Received bytes, which count against the shared memory limit until this is dropped.
+pub(super) struct BodyBuffer<'a> {
+    pub(super) bytes: BytesMut,
+    memory: &'a Semaphore,
+    held: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> BodyBuffer<'a> {
+    pub(super) fn new(memory: &'a Semaphore) -> Self {
+        Self {
+            bytes: BytesMut::new(),
+            memory,
+            held: None,
+        }
+    }
+
+    fn push(&mut self, piece: &[u8]) -> Result<(), BodyError> {
+        let count = u32::try_from(piece.len()).map_err(|_| BodyError::NoRoom)?;
+        let permit = self.memory.try_acquire_many(count);
+        let permit = permit.map_err(|_| BodyError::NoRoom)?;
+        match &mut self.held {
+            Some(held) => held.merge(permit),
+            None => self.held = Some(permit),
+        }
+        self.bytes.extend_from_slice(piece);
+        Ok(())
+    }
+
+    /// Reads `length` bytes. Any that arrive beyond them stay in the buffer.
+    pub(super) async fn read(&mut self, body: &mut Incoming, length: usize) -> Option<Bytes> {
+        while self.bytes.len() < length {
+            let piece = next_piece(body, PIECE_TIMEOUT).await.ok()??;
+            self.push(&piece).ok()?;
+        }
+        Some(self.bytes.split_to(length).freeze())
+    }
+
+    pub(super) async fn read_to_end(
+        &mut self,
+        mut body: Incoming,
+        limit_bytes: usize,
+    ) -> Result<Bytes, BodyError> {
+        let read = async {
+            while let Some(piece) = next_piece(&mut body, PIECE_TIMEOUT).await? {
+                if self.bytes.len().saturating_add(piece.len()) > limit_bytes {
+                    return Err(BodyError::TooLong);
+                }
+                self.push(&piece)?;
+            }
+            Ok(self.bytes.split().freeze())
+        };
+        let read = timeout(WHOLE_TIMEOUT, read).await;
+        read.unwrap_or(Err(BodyError::TimedOut))
+    }
 }
 
 pub(super) async fn next_piece(
     body: &mut Incoming,
     wait: Duration,
 ) -> Result<Option<Bytes>, BodyError> {
-    loop {
-        let frame = timeout(wait, body.frame())
-            .await
-            .map_err(|_| BodyError::TimedOut)?;
-        match frame {
-            None => return Ok(None),
-            Some(Err(_)) => return Err(BodyError::Broken),
-            Some(Ok(frame)) => {
-                if let Ok(piece) = frame.into_data() {
-                    return Ok(Some(piece));
-                }
-            }
+    let timed_out = |_| BodyError::TimedOut;
+    while let Some(frame) = timeout(wait, body.frame()).await.map_err(timed_out)? {
+        if let Ok(piece) = frame.map_err(|_| BodyError::Broken)?.into_data() {
+            return Ok(Some(piece));
         }
     }
-}
-
-/// Reads a whole body of at most `limit_bytes`; memory grows as bytes arrive.
-pub(super) async fn read_whole(
-    memory: &Memory,
-    mut body: Incoming,
-    limit_bytes: usize,
-) -> Result<Whole<'_>, BodyError> {
-    let deadline = Instant::now() + WHOLE_TIMEOUT;
-    let mut room = memory.room();
-    let mut bytes = BytesMut::new();
-    let read = async {
-        while let Some(piece) = next_piece(&mut body, PIECE_TIMEOUT).await? {
-            if bytes.len().saturating_add(piece.len()) > limit_bytes {
-                return Err(BodyError::TooLong);
-            }
-            if !room.grow(piece.len()) {
-                return Err(BodyError::NoRoom);
-            }
-            bytes.extend_from_slice(&piece);
-        }
-        Ok(())
-    };
-    timeout_at(deadline, read)
-        .await
-        .map_err(|_| BodyError::TimedOut)??;
-    Ok(Whole {
-        bytes: bytes.freeze(),
-        _room: room,
-    })
+    Ok(None)
 }

@@ -11,13 +11,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
-use super::body::{BodyError, PIECE_TIMEOUT, WHOLE_TIMEOUT, next_piece};
+use super::body::{BodyBuffer, WHOLE_TIMEOUT};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::etcd::pb::raftpb::{ConfState, Message};
+use crate::etcd::pb::raftpb::Message;
 use crate::peer::codec;
 use crate::peer::handshake::{Identity, texts};
 use crate::peer::kind::MessageKind;
-use crate::peer::memory::Room;
 use crate::peer::shared::Shared;
 use crate::peer::snapshot::transfer::Offer;
 use crate::peer::stats::Channel;
@@ -30,7 +29,6 @@ pub(super) struct Envelope {
     pub(super) offer: Offer,
     /// With snapshot and metadata, without the snapshot's data.
     pub(super) message: Message,
-    pub(super) conf_state: ConfState,
     /// The first bytes of the database, which arrived with the envelope.
     pub(super) rest: BytesMut,
 }
@@ -61,44 +59,18 @@ pub(super) async fn read(
     identity: Identity,
     from: MemberId,
 ) -> Result<Envelope, Error> {
-    // Its memory counts until the snapshot's data is read.
-    let mut room = shared.body_memory.room();
-    let read = timeout(WHOLE_TIMEOUT, read_bytes(&mut room, body)).await;
-    let Ok(Ok((bytes, rest))) = read else {
+    let mut buffer = BodyBuffer::new(&shared.body_memory);
+    let read = async {
+        let length = usize::try_from(buffer.read(body, 8).await?.get_u64()).ok();
+        let length = length.filter(|length| *length <= ENVELOPE_BYTES_MAX)?;
+        buffer.read(body, length).await
+    };
+    let Ok(Some(bytes)) = timeout(WHOLE_TIMEOUT, read).await else {
         return Err(Error::Unreadable);
     };
     shared.stats.bytes(Channel::Snapshot).add(bytes.len());
     let message = codec::decode_message(bytes, ENVELOPE_BYTES_MAX).map_err(Error::Codec)?;
-    open(message, rest, identity, from).ok_or(Error::NoSnapshot)
-}
-
-async fn read_bytes(
-    room: &mut Room<'_>,
-    body: &mut Incoming,
-) -> Result<(Bytes, BytesMut), BodyError> {
-    let mut bytes = BytesMut::new();
-    let mut length = None;
-    loop {
-        if length.is_none() && bytes.len() >= 8 {
-            length = Some(
-                usize::try_from(bytes.get_u64())
-                    .ok()
-                    .filter(|length| *length <= ENVELOPE_BYTES_MAX)
-                    .ok_or(BodyError::TooLong)?,
-            );
-        }
-        if let Some(length) = length
-            && bytes.len() >= length
-        {
-            return Ok((bytes.split_to(length).freeze(), bytes));
-        }
-        let piece = next_piece(body, PIECE_TIMEOUT).await?;
-        let piece = piece.ok_or(BodyError::Broken)?;
-        if !room.grow(piece.len()) {
-            return Err(BodyError::NoRoom);
-        }
-        bytes.extend_from_slice(&piece);
-    }
+    open(message, buffer.bytes, identity, from).ok_or(Error::NoSnapshot)
 }
 
 /// None unless it is a snapshot from that member for us.
@@ -116,10 +88,8 @@ fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> O
     };
     let terms_fit = offer.snapshot_term > Term(0) && offer.snapshot_term <= offer.term;
     let sound = is_snapshot && is_ours && terms_fit && offer.index > RaftIndex(0);
-    let conf_state = metadata.conf_state.clone().unwrap_or_default();
-    sound.then(|| Envelope {
+    sound.then_some(Envelope {
         offer,
-        conf_state,
         message,
         rest,
     })

@@ -20,13 +20,15 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use axum::body::Body;
+use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::HeaderMap;
 use hyper::{Method, Request, Response};
 use serde_json::json;
 
-use super::answer::{Answer, Cut, ReplyBody, Status, seal};
-use super::body::{self, BodyError};
+use super::answer::{Answer, Cut, Status};
+use super::body::{BodyBuffer, BodyError};
 use super::snapshot;
 use super::stream::ServedStream;
 use crate::etcd::ids::MemberId;
@@ -38,49 +40,30 @@ use crate::peer::shared::Shared;
 use crate::peer::stats::Channel;
 use crate::peer::version::Version;
 
-/// Answers one request.
-///
-/// # Errors
-/// [`Cut`], only for snapshots.
-pub(super) async fn answer(
+pub(in crate::peer) async fn answer(
     shared: Arc<Shared>,
     request: Request<Incoming>,
-) -> Result<Response<ReplyBody>, Cut> {
-    let answer = dispatch(&shared, request).await?;
-    let mut response = answer.into_response();
-    if seal(&mut response) {
-        shared.stats.answers_replaced.increment();
-        debug_assert!(false, "an answer has a status that is not ours");
-    }
-    Ok(response)
-}
-
-async fn dispatch(shared: &Arc<Shared>, request: Request<Incoming>) -> Result<Answer, Cut> {
+) -> Result<Response<Body>, Cut> {
     if let Some(from) = handshake::sender(request.headers()) {
         shared.note_visitor(from);
     }
-    let path = request.uri().path().to_owned();
-    match path.as_str() {
-        "/raft" => return Ok(Box::pin(post_message(shared, request)).await),
-        "/raft/snapshot" => return Box::pin(post_snapshot(shared, request)).await,
-        "/raft/probing" => return Ok(probing()),
-        "/version" => return Ok(get_only(&request).unwrap_or_else(|| version(shared))),
-        "/members" => return Ok(get_only(&request).unwrap_or_else(|| members(shared))),
-        "/raft/stream" => return Ok(Answer::text(Status::NotFound, texts::INVALID_PATH)),
-        _ => {}
-    }
-    match path.strip_prefix("/raft/stream/") {
-        Some(rest) => Ok(stream(shared, &request, rest)),
-        None => Ok(Answer::not_found()),
-    }
+    let answer = match request.uri().path() {
+        "/raft" | "/raft/snapshot" => Box::pin(post(&shared, request)).await?,
+        "/raft/probing" => probing(),
+        "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
+        "/members" => get_only(&request).unwrap_or_else(|| members(&shared)),
+        "/raft/stream" => Answer::text(Status::NotFound, texts::INVALID_PATH),
+        path => match path.strip_prefix("/raft/stream/") {
+            Some(rest) => get_only(&request).unwrap_or_else(|| stream(&shared, &request, rest)),
+            None => Answer::not_found(),
+        },
+    };
+    Ok(answer.into_response())
 }
 
 /// A member dials one of its two streams.
 fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> Answer {
-    if let Some(refused) = get_only(request) {
-        return refused;
-    }
-    let Some((identity, version)) = joined(shared).filter(|_| *shared.is_active.borrow()) else {
+    let Some((identity, version)) = shared.joined().filter(|_| *shared.is_active.borrow()) else {
         return Answer::not_joined();
     };
     let headers = handshake::response_headers(identity, version);
@@ -98,10 +81,9 @@ fn accept_stream(
     rest: &str,
     identity: Identity,
     version: Version,
-) -> Result<ServedStream, Box<Answer>> {
-    let refusal = |refusal| Box::new(Answer::refusal(refusal));
-    handshake::check_request(headers, identity, version).map_err(refusal)?;
-    let not_found = |text| Box::new(Answer::text(Status::NotFound, text));
+) -> Result<ServedStream, Answer> {
+    handshake::check_request(headers, identity, version).map_err(Answer::refusal)?;
+    let not_found = |text| Answer::text(Status::NotFound, text);
     let (kind, from) = match rest.split_once('/') {
         Some(("msgapp", from)) => (StreamKind::MsgApp, from),
         Some(("message", from)) => (StreamKind::Message, from),
@@ -111,49 +93,59 @@ fn accept_stream(
     let link = shared
         .link(from)
         .ok_or_else(|| not_found(texts::SENDER_NOT_FOUND))?;
-    handshake::check_to(headers, identity).map_err(refusal)?;
+    handshake::check_to(headers, identity).map_err(Answer::refusal)?;
     shared.note_met();
     if kind == StreamKind::MsgApp && *shared.is_voter.borrow() {
         let text = "a voter that never votes";
-        return Err(Box::new(Answer::text(Status::Unavailable, text)));
+        return Err(Answer::text(Status::Unavailable, text));
     }
     tracing::debug!(member = %from, kind = kind.name(), "serving a stream");
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
 }
 
-/// A member without a stream to us POSTs a message.
-async fn post_message(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
-    let (identity, version, from) = match accept_post(shared, &request) {
-        Ok(accepted) => accepted,
-        Err(refused) => return *refused,
+/// An unknown sender is refused before its body is read.
+async fn post(shared: &Shared, request: Request<Incoming>) -> Result<Answer, Cut> {
+    let (head, body) = request.into_parts();
+    if head.method != Method::POST {
+        return Ok(Answer::only("POST"));
+    }
+    let accepts = *shared.is_active.borrow() || shared.acknowledges();
+    let Some((identity, version)) = shared.joined().filter(|_| accepts) else {
+        return Ok(Answer::not_joined());
     };
-    let headers = handshake::response_headers(identity, version);
+    let checked = handshake::check_request(&head.headers, identity, version);
+    let link = handshake::sender(&head.headers).and_then(|from| shared.link(from));
+    let answer = match (checked, link, head.uri.path()) {
+        (Err(refusal), ..) => Answer::refusal(refusal),
+        (Ok(()), None, _) => Answer::text(Status::NotFound, texts::SENDER_NOT_FOUND),
+        (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
+        (Ok(()), Some(link), _) => snapshot::take(shared, body, identity, &link).await?,
+    };
+    Ok(answer.with(handshake::response_headers(identity, version)))
+}
+
+/// A member without a stream to us POSTs its messages.
+async fn read_posted(
+    shared: &Shared,
+    body: Incoming,
+    identity: Identity,
+    from: MemberId,
+) -> Answer {
+    let mut buffer = BodyBuffer::new(&shared.body_memory);
     let limit_bytes = shared.config.frame_bytes_max;
-    let answer = match body::read_whole(&shared.body_memory, request.into_body(), limit_bytes).await
-    {
-        Ok(whole) => {
-            shared.stats.bytes(Channel::Post).add(whole.bytes.len());
-            take_posted(shared, identity, from, &whole).await
-        }
-        Err(BodyError::TooLong) => {
-            let text = "request body too large";
-            Answer::text(Status::TooLarge, text)
-        }
+    match buffer.read_to_end(body, limit_bytes).await {
+        Ok(bytes) => take_posted(shared, identity, from, bytes).await,
+        Err(BodyError::TooLong) => Answer::text(Status::TooLarge, "request body too large"),
         Err(BodyError::NoRoom) => Answer::text(Status::Unavailable, "too many request bodies"),
         Err(BodyError::Broken | BodyError::TimedOut) => {
             Answer::text(Status::BadRequest, texts::UNREADABLE_MESSAGE)
         }
-    };
-    answer.with(headers)
+    }
 }
 
-async fn take_posted(
-    shared: &Arc<Shared>,
-    identity: Identity,
-    from: MemberId,
-    whole: &body::Whole<'_>,
-) -> Answer {
-    match codec::decode_message(whole.bytes.clone(), shared.config.frame_bytes_max) {
+async fn take_posted(shared: &Shared, identity: Identity, from: MemberId, bytes: Bytes) -> Answer {
+    shared.stats.bytes(Channel::Post).add(bytes.len());
+    match codec::decode_message(bytes, shared.config.frame_bytes_max) {
         Ok(message) if message.to != identity.us.0 => {
             shared.take_message(identity.us, from, message).await;
             Answer::text(Status::Refused, texts::REFUSED_MESSAGE)
@@ -168,43 +160,6 @@ async fn take_posted(
             Answer::text(Status::BadRequest, texts::UNDECODABLE_MESSAGE)
         }
     }
-}
-
-async fn post_snapshot(shared: &Arc<Shared>, request: Request<Incoming>) -> Result<Answer, Cut> {
-    match accept_post(shared, &request) {
-        Ok((identity, version, from)) => {
-            let headers = handshake::response_headers(identity, version);
-            let Some(link) = shared.link(from) else {
-                return Ok(Answer::text(Status::NotFound, texts::SENDER_NOT_FOUND).with(headers));
-            };
-            let answer = snapshot::take(shared, request.into_body(), identity, &link).await?;
-            Ok(answer.with(headers))
-        }
-        Err(refused) => Ok(*refused),
-    }
-}
-
-/// What the two POSTs have in common. A sender that we do not know (yet) is refused before its
-/// body is read.
-fn accept_post(
-    shared: &Arc<Shared>,
-    request: &Request<Incoming>,
-) -> Result<(Identity, Version, MemberId), Box<Answer>> {
-    if request.method() != Method::POST {
-        return Err(Box::new(Answer::only("POST")));
-    }
-    let takes = *shared.is_active.borrow() || shared.acknowledges();
-    let joined = joined(shared).filter(|_| takes);
-    let (identity, version) = joined.ok_or_else(|| Box::new(Answer::not_joined()))?;
-    let headers = handshake::response_headers(identity, version);
-    handshake::check_request(request.headers(), identity, version)
-        .map_err(|refusal| Box::new(Answer::refusal(refusal).with(headers.clone())))?;
-    handshake::sender(request.headers())
-        .filter(|from| shared.link(*from).is_some())
-        .map(|from| (identity, version, from))
-        .ok_or_else(|| {
-            Box::new(Answer::text(Status::NotFound, texts::SENDER_NOT_FOUND).with(headers))
-        })
 }
 
 fn probing() -> Answer {
@@ -230,14 +185,12 @@ fn version(shared: &Shared) -> Answer {
 /// A new member believes the first list that it gets, and exits if it is not in it. Ours is always
 /// a moment old; after an error it asks the next member.
 fn members(shared: &Shared) -> Answer {
-    let text = joined(shared).map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
+    let text = shared
+        .joined()
+        .map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
     Answer::text(Status::Unavailable, text)
 }
 
 fn get_only(request: &Request<Incoming>) -> Option<Answer> {
     (request.method() != Method::GET).then(|| Answer::only("GET"))
-}
-
-fn joined(shared: &Shared) -> Option<(Identity, Version)> {
-    Some((shared.identity()?, shared.version()?))
 }

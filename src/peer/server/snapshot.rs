@@ -25,12 +25,10 @@
 //! maybeSendAppend (RecentActive), stepLeader (MsgSnapStatus).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use hyper::body::Incoming;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{Answer, Cut, Status};
@@ -41,14 +39,10 @@ use crate::peer::inbound::Inbound;
 use crate::peer::kind::MessageKind;
 use crate::peer::link::Link;
 use crate::peer::shared::Shared;
-use crate::peer::snapshot::spool::{self, BLOCK_BYTES, SpoolFile, Writer};
+use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, Writer};
 use crate::peer::snapshot::transfer::{Refused, Transfer, pause};
-use crate::peer::snapshot::{Cancelled, Meter, Received};
+use crate::peer::snapshot::{Meter, Received};
 use crate::peer::stats::Channel;
-
-/// Requests of one member at a time. A leader has one under way, and may have an older one from
-/// before it lost leadership and won it again.
-const REQUESTS_MAX: usize = 4;
 
 /// Minimum progress in each period of `snapshot_silence`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
@@ -57,13 +51,13 @@ const PROGRESS_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(super) async fn take(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     mut body: Incoming,
     identity: Identity,
     link: &Arc<Link>,
 ) -> Result<Answer, Cut> {
-    let place = Place::take(link);
-    if place.is_none() && !shared.acknowledges() {
+    let permit = link.snapshots.try_acquire();
+    if permit.is_err() && !shared.acknowledges() {
         return hold_and_cut(shared, link).await;
     }
     wait_for_turn(shared, link).await?;
@@ -90,7 +84,7 @@ pub(super) async fn take(
         tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
         return Err(Cut);
     }
-    match Transfer::begin(&shared.transfers, link, envelope.offer) {
+    match shared.transfers.begin(shared, link, envelope.offer) {
         Ok(transfer) => {
             tracing::debug!(%from, %index, "receiving a snapshot");
             take_one(shared, body, envelope, transfer, link).await
@@ -104,22 +98,6 @@ pub(super) async fn take(
             pause(&shared.config, link);
             hold_and_cut(shared, link).await
         }
-    }
-}
-
-/// One of the requests of a member.
-struct Place<'a>(&'a AtomicUsize);
-
-impl<'a> Place<'a> {
-    fn take(link: &'a Link) -> Option<Self> {
-        let place = Self(&link.snapshots);
-        (place.0.fetch_add(1, Ordering::Relaxed) < REQUESTS_MAX).then_some(place)
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -196,97 +174,47 @@ enum Failure {
     Spool(#[from] spool::Error),
 }
 
-/// How a transfer ended that was not cancelled.
-enum End {
-    Installed,
-    Failed(Failure),
-    /// The learner did not install it; what follows from that is done.
-    GivenUp,
-}
+/// hyper drops the future of a request whose connection closes.
+struct DisconnectOnDrop<'a>(&'a Transfer);
 
-/// The leader's request as long as we work on it. If its connection is closed, all this is dropped.
-struct Running {
-    transfer: Transfer,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Receiving,
-    Held,
-    Ended,
-}
-
-impl Drop for Running {
+impl Drop for DisconnectOnDrop<'_> {
     fn drop(&mut self) {
-        if self.stage != Stage::Ended {
-            self.transfer.cancel(Cancelled::Disconnected);
-        }
-        if self.stage == Stage::Receiving {
-            self.transfer.fail(&Cancelled::Disconnected);
-        }
-        self.transfer.leave();
+        self.0.disconnect();
     }
 }
 
+/// Spools the database, passes it to the learner, and waits for the installation.
 async fn take_one(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     body: Incoming,
     envelope: Envelope,
-    transfer: Transfer,
+    transfer: Arc<Transfer>,
     link: &Link,
 ) -> Result<Answer, Cut> {
-    let mut running = Running {
-        transfer: transfer.clone(),
-        stage: Stage::Receiving,
-    };
-    let end = tokio::select! {
-        biased;
-        cancelled = transfer.is_cancelled() => Err(cancelled),
-        end = carry(shared, body, envelope, &mut running) => Ok(end),
-    };
-    running.stage = Stage::Ended;
-    match end {
-        Err(cancelled) => {
-            tracing::info!(member = %link.id, reason = %cancelled, "cancelled a leader's snapshot");
-            return Err(Cut);
+    let _guard = DisconnectOnDrop(&transfer);
+    let deliver = async {
+        match receive(shared, body, envelope.rest, &transfer).await {
+            Ok(file) => {
+                transfer.hold(file.bytes());
+                let received = Received::new(envelope.message, file, Arc::clone(&transfer));
+                shared.pass(Inbound::Snapshot(received)).await;
+            }
+            Err(failure) => transfer.fail(&failure),
         }
-        Ok(End::Installed) => return Ok(Answer::taken()),
-        Ok(End::Failed(failure)) => transfer.fail(&failure),
-        Ok(End::GivenUp) => {}
-    }
-    // The next one may begin meanwhile.
-    drop(running);
-    hold_and_cut(shared, link).await
-}
-
-/// Spools the database, passes it to the learner, and waits for the end of the installation.
-async fn carry(
-    shared: &Arc<Shared>,
-    body: Incoming,
-    envelope: Envelope,
-    running: &mut Running,
-) -> End {
-    let transfer = running.transfer.clone();
-    let Envelope {
-        message,
-        conf_state,
-        rest,
-        ..
-    } = envelope;
-    let file = match receive(shared, body, rest, &transfer).await {
-        Ok(file) => file,
-        Err(failure) => return End::Failed(failure),
     };
-    transfer.hold(file.bytes());
-    let (answer, installed) = oneshot::channel();
-    let received = Received::new(message, conf_state, file, transfer, answer);
-    running.stage = Stage::Held;
-    shared.pass(Inbound::Snapshot(received)).await;
-    match installed.await {
-        Ok(()) => End::Installed,
-        Err(_) => End::GivenUp,
+    tokio::select! {
+        biased;
+        () = transfer.closed() => {}
+        () = deliver => transfer.closed().await,
     }
+    if let Some(cancelled) = transfer.cancelled() {
+        tracing::info!(member = %link.id, reason = %cancelled, "cancelled a leader's snapshot");
+        return Err(Cut);
+    }
+    if transfer.is_installed() {
+        return Ok(Answer::taken());
+    }
+    hold_and_cut(shared, link).await
 }
 
 /// Writes the database to the spool.
@@ -299,12 +227,19 @@ async fn receive(
     let config = &shared.config;
     let limit_bytes = config.snapshot_bytes_max;
     let within = config.snapshot_silence;
-    let spool = transfer.spool().ok_or(spool::Error::NoFolder)?;
+    let spool = Spool {
+        folder: config.spool.clone().ok_or(spool::Error::NoFolder)?,
+        free_bytes_min: config.spool_free_bytes_min,
+    };
     let mut writer = Writer::begin(spool, transfer.name());
-    let mut flow = Flow::new();
-    let mut piece_bytes = block.len();
+    let mut meter = Meter::new(Instant::now().into_std());
+    let (mut bytes, mut piece_bytes) = (0, block.len());
+    let (mut period_start, mut bytes_before) = (Instant::now(), 0);
     loop {
-        let bytes = flow.note(shared, transfer, piece_bytes);
+        shared.stats.bytes(Channel::Snapshot).add(piece_bytes);
+        bytes += piece_bytes as u64;
+        let rate = meter.note(Instant::now().into_std(), piece_bytes as u64);
+        transfer.advance(bytes, rate);
         if bytes > limit_bytes {
             return Err(Failure::TooLarge { limit_bytes });
         }
@@ -322,8 +257,11 @@ async fn receive(
                 return Err(Failure::Truncated { bytes });
             }
         };
-        if !flow.is_enough(within) {
-            return Err(Failure::Slow { bytes, within });
+        if period_start.elapsed() >= within {
+            if bytes - bytes_before < PROGRESS_BYTES_MIN {
+                return Err(Failure::Slow { bytes, within });
+            }
+            (period_start, bytes_before) = (Instant::now(), bytes);
         }
         piece_bytes = piece.len();
         block.extend_from_slice(&piece);
@@ -332,43 +270,4 @@ async fn receive(
         writer.write(block.freeze()).await?;
     }
     Ok(writer.finish().await?)
-}
-
-/// How much came, and how fast.
-struct Flow {
-    bytes: u64,
-    meter: Meter,
-    /// Beginning of the present stretch of time, and what had come by then.
-    mark: (Instant, u64),
-}
-
-impl Flow {
-    fn new() -> Self {
-        let now = Instant::now();
-        Self {
-            bytes: 0,
-            meter: Meter::new(now.into_std()),
-            mark: (now, 0),
-        }
-    }
-
-    /// Notes what came, and returns how much that is in all.
-    fn note(&mut self, shared: &Shared, transfer: &Transfer, piece_bytes: usize) -> u64 {
-        shared.stats.bytes(Channel::Snapshot).add(piece_bytes);
-        let piece_bytes = u64::try_from(piece_bytes).unwrap_or(u64::MAX);
-        self.bytes = self.bytes.saturating_add(piece_bytes);
-        let rate = self.meter.note(Instant::now().into_std(), piece_bytes);
-        transfer.advance(self.bytes, rate);
-        self.bytes
-    }
-
-    /// False if the sender only keeps us busy.
-    fn is_enough(&mut self, within: Duration) -> bool {
-        let (since, bytes) = self.mark;
-        if since.elapsed() < within {
-            return true;
-        }
-        self.mark = (Instant::now(), self.bytes);
-        self.bytes - bytes >= PROGRESS_BYTES_MIN
-    }
 }

@@ -6,10 +6,11 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::peer::link::{Link, Seat, StreamKind};
+use crate::peer::link::{Link, StreamKind};
 use crate::peer::shared::Shared;
 
 /// Messages for the member as they come, and a link heartbeat at once and then regularly.
@@ -19,7 +20,7 @@ use crate::peer::shared::Shared;
 pub(super) struct ServedStream {
     shared: Arc<Shared>,
     kind: StreamKind,
-    seat: Seat,
+    queue: mpsc::Receiver<Bytes>,
     heartbeat: Interval,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
 }
@@ -33,7 +34,7 @@ impl ServedStream {
             shared.filter().forget_log(link.id);
         }
         Self {
-            seat: link.take_seat(kind),
+            queue: link.serve(kind),
             ended: Box::pin(link.ended.clone().cancelled_owned()),
             shared,
             kind,
@@ -57,7 +58,7 @@ impl Body for ServedStream {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        match this.seat.queue.poll_recv(cx) {
+        match this.queue.poll_recv(cx) {
             Poll::Ready(Some(bytes)) if this.kind == StreamKind::Message => {
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
             }
@@ -65,7 +66,7 @@ impl Body for ServedStream {
             Poll::Pending => {}
         }
         // Flush the queue before ending; pending does not mean empty.
-        if this.seat.queue.is_empty() && this.ended.as_mut().poll(cx).is_ready() {
+        if this.queue.is_empty() && this.ended.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
         if this.heartbeat.poll_tick(cx).is_ready() {

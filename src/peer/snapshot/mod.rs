@@ -7,4 +7,6 @@ pub(super) mod transfer;
 
 pub(crate) use progress::Meter;
 pub use progress::{Cancelled, Phase, Progress};
-pub use received::{Database, Received};
+pub use received::Received;
+pub use spool::SpoolFile;
+pub use transfer::Offer;

@@ -23,16 +23,11 @@ pub struct Progress {
 pub enum Phase {
     Receiving,
     /// Fully spooled, and not installed yet.
-    Held {
-        since: Instant,
-    },
+    Held,
     Installed,
     Cancelled(Cancelled),
     Failed {
-        /// What went wrong, and what to do.
         why: String,
-        /// From then on the leader is answered, and may try again.
-        retry_at: Instant,
     },
 }
 

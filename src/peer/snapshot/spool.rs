@@ -123,17 +123,17 @@ pub(crate) fn clear(folder: &Path) -> Result<usize, Error> {
 
 /// A database in the spool. Dropping this removes the file.
 #[derive(Debug)]
-pub(crate) struct SpoolFile {
+pub struct SpoolFile {
     path: PathBuf,
     bytes: u64,
 }
 
 impl SpoolFile {
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes
     }
 }
@@ -194,10 +194,7 @@ impl Writer {
         if self.blocks.send(Block::Data(block)).await.is_ok() {
             return Ok(());
         }
-        Err(match self.join().await {
-            Ok(_) => Error::Abandoned,
-            Err(error) => error,
-        })
+        self.join().await.and(Err(Error::Abandoned))
     }
 
     /// Waits until all of it is on the disk, under its final name.
@@ -246,7 +243,7 @@ fn write_blocks(
                 if let Err(error) = file.write_all(&block) {
                     return Err(write_error(spool, spooled, error));
                 }
-                spooled.bytes += u64::try_from(block.len()).unwrap_or(u64::MAX);
+                spooled.bytes += block.len() as u64;
             }
         }
     }

@@ -1,11 +1,8 @@
 //! An entry of a log file in the form in which the learner delivers it. Pure.
 
-use bytes::Bytes;
-use prost::Message as _;
-
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::pb::raftpb;
-use crate::learner::{MemberChange, Membership, MembershipError};
+use crate::learner::{Membership, MembershipError, conf_change};
 use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
 
@@ -29,24 +26,10 @@ pub fn with_members(
 ) -> Result<CommittedEntry, MembershipError> {
     let members = if entry.kind == CONF_CHANGE {
         let change = conf_change(entry.index, entry.data.clone())?;
-        match membership.apply(entry.index, &change)? {
-            MemberChange::Added(_) | MemberChange::Promoted(_) | MemberChange::Removed(_) => {
-                Some(membership.conf_state())
-            }
-            MemberChange::SecondLearner(_)
-            | MemberChange::Updated(..)
-            | MemberChange::Refused(_) => None,
-        }
+        let effect = membership.apply(entry.index, &change)?;
+        effect.for_raft().map(|_| membership.conf_state())
     } else {
         None
     };
     Ok(CommittedEntry { entry, members })
-}
-
-/// The conf change in an entry of that type.
-pub(super) fn conf_change(
-    index: RaftIndex,
-    data: Bytes,
-) -> Result<raftpb::ConfChange, MembershipError> {
-    raftpb::ConfChange::decode(data).map_err(|_| MembershipError::Bytes { index })
 }

@@ -19,7 +19,6 @@ pub(super) struct Piece {
 }
 
 /// Committed entries, in order and without a gap. It ends with the first error.
-#[derive(Debug)]
 pub struct CommittedEntries<'a> {
     dirs: &'a [MemberDir],
     pieces: VecDeque<Piece>,

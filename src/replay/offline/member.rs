@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use super::committed::{CONF_CHANGE, conf_change};
+use super::committed::CONF_CHANGE;
 use super::error::Error;
 use super::files::{Database, SnapFolder};
 use super::snap::SnapName;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
 use crate::etcd::wal::{self, Directory, End, Segments, Wal};
-use crate::learner::{Membership, MembershipError, conf_state_to_raft};
+use crate::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
 
 #[derive(Debug)]
 pub struct MemberDir {
@@ -20,15 +20,15 @@ pub struct MemberDir {
 }
 
 impl MemberDir {
-    /// Opens and checks a stopped member's data directory. `wal_dir` is for a log kept elsewhere.
+    /// Opens and checks a stopped member's data directory.
     /// Without a database, the commit index comes from the log alone.
-    pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+    pub fn open(path: &Path) -> Result<Self, Error> {
         let of_wal = |source| Error::Wal {
             dir: path.display().to_string(),
             source,
         };
         let snaps = SnapFolder::of(path)?;
-        let directory = wal::locate(wal_dir.unwrap_or(path)).map_err(of_wal)?;
+        let directory = wal::locate(path).map_err(of_wal)?;
         // Lock the database first: a running server would change the log too.
         let _held = snaps.database(RaftIndex(0))?;
         let wal = Wal::open(directory).map_err(of_wal)?;

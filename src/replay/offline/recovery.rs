@@ -90,26 +90,22 @@ impl Recovery {
         Ok(recovery)
     }
 
+    fn source(&self) -> &MemberDir {
+        &self.dirs[self.source]
+    }
+
     /// The chosen log must agree with every directory at that directory's commit index.
     fn check_agreement(&self) -> Result<(), Error> {
-        let Some(source) = self.dirs.get(self.source) else {
-            return Ok(());
-        };
+        let source = self.source();
         for dir in &self.dirs {
             let index = dir.commit();
-            let contradiction = || Error::Contradiction {
-                first: source.name(),
-                second: dir.name(),
-                index,
-            };
-            if index > source.last().1 {
-                return Err(contradiction());
-            }
-            let terms = (source.wal().term_of(index), dir.wal().term_of(index));
-            if let (Some(one), Some(other)) = terms
-                && one != other
-            {
-                return Err(contradiction());
+            let terms = source.wal().term_of(index).zip(dir.wal().term_of(index));
+            if index > source.last().1 || terms.is_some_and(|(one, other)| one != other) {
+                return Err(Error::Contradiction {
+                    first: source.name(),
+                    second: dir.name(),
+                    index,
+                });
             }
         }
         Ok(())
@@ -117,7 +113,7 @@ impl Recovery {
 
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.dirs.first().map_or(ClusterId(0), MemberDir::cluster)
+        self.source().cluster()
     }
 
     #[must_use]
@@ -165,8 +161,7 @@ impl Recovery {
             let best = dirs.max_by_key(|(_, dir)| dir.last());
             self.source = best.map_or(self.source, |(at, _)| at);
         }
-        let source = self.dirs.get(self.source);
-        self.bound = source.map_or(self.bound, |dir| dir.last().1);
+        self.bound = self.source().last().1;
         self.check_agreement()?;
         Ok(self)
     }
@@ -199,9 +194,7 @@ impl Recovery {
 
     /// Makes sure that each directory is one of a member that the cluster still has.
     pub fn check_members(&self) -> Result<(), Error> {
-        let Some(source) = self.dirs.get(self.source) else {
-            return Ok(());
-        };
+        let source = self.source();
         let index = self.known;
         let known = source.membership_at(index)?;
         let latest = source.membership_at(self.bound)?;
@@ -223,9 +216,7 @@ impl Recovery {
     /// The member whose log counts.
     #[must_use]
     pub fn source_member(&self) -> MemberId {
-        self.dirs
-            .get(self.source)
-            .map_or(MemberId(0), MemberDir::member)
+        self.source().member()
     }
 
     /// The release that applied an entry, if one of the logs was captured and says so.
@@ -240,7 +231,7 @@ impl Recovery {
 
     /// The entries that count after a checkpoint, in order.
     pub fn after(&self, checkpoint: &Checkpoint) -> Result<CommittedEntries<'_>, Error> {
-        let dir = self.dirs.get(self.source).ok_or(Error::NoDirectory)?;
+        let dir = self.source();
         let (index, ours) = (checkpoint.index, checkpoint.term);
         if checkpoint.primary != self.cluster() {
             return Err(Error::OtherCluster {
@@ -289,8 +280,7 @@ impl Recovery {
     fn pieces(&self, first: RaftIndex) -> Result<Vec<Piece>, Error> {
         let mut pieces = Vec::new();
         let mut next = first;
-        let source = self.dirs.get(self.source).ok_or(Error::NoDirectory)?;
-        let begins = source.wal().first();
+        let begins = self.source().wal().first();
         while next < begins && next <= self.bound {
             let holders = self.dirs.iter().enumerate();
             let holders = holders.filter(|(_, dir)| dir.wal().first() <= next);

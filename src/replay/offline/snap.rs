@@ -10,6 +10,7 @@ use super::store;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
 use crate::etcd::pb::{raftpb, storagepb};
+use crate::etcd::wal::number_pair;
 use crate::learner::{Membership, conf_state_to_raft};
 
 /// `<term>-<index>.snap` of the last entry, each in 16 hexadecimal digits.
@@ -51,11 +52,10 @@ impl SnapName {
     /// a database (`.snap.db`).
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;
-        let digits = |text: &str| MemberId::parse_hex(text).filter(|_| text.len() == 16);
+        let (term, index) = number_pair(name.strip_suffix(".snap")?)?;
         Some(Self {
-            term: Term(digits(term)?.0),
-            index: RaftIndex(digits(index)?.0),
+            term: Term(term),
+            index: RaftIndex(index),
         })
     }
 }

@@ -112,16 +112,11 @@ fn head<S: PageSource + ?Sized>(
     offset: u64,
 ) -> Result<Option<[u8; HEAD_BYTES]>, Error> {
     let mut page = [0; HEAD_BYTES];
-    let end = offset.saturating_add(HEAD_BYTES_U64);
+    let end = offset.saturating_add(HEAD_BYTES as u64);
     if end > source.size() {
         return Ok(None);
     }
-    let read = source.read_exact_at(&mut page, offset);
-    read.map_err(|source| Error::Read {
-        offset,
-        bytes: HEAD_BYTES,
-        source,
-    })?;
+    source.fill(&mut page, offset)?;
     Ok(Some(page))
 }
 
@@ -131,7 +126,6 @@ fn fnv_1a(bytes: &[u8]) -> u64 {
 }
 
 const HEAD_BYTES: usize = 80;
-const HEAD_BYTES_U64: u64 = 80;
 /// The flag of a meta page.
 const META: u64 = 4;
 const MAGIC: u32 = 0xed0c_daed;

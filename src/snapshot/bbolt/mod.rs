@@ -40,6 +40,17 @@ pub trait PageSource {
     fn size(&self) -> u64;
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// Like `read_exact_at`, with the position in the error.
+    fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), Error> {
+        let bytes = buffer.len();
+        let read = self.read_exact_at(buffer, offset);
+        read.map_err(|source| Error::Read {
+            offset,
+            bytes,
+            source,
+        })
+    }
 }
 
 impl<S: PageSource + ?Sized> PageSource for &S {
@@ -54,7 +65,7 @@ impl<S: PageSource + ?Sized> PageSource for &S {
 
 impl PageSource for [u8] {
     fn size(&self) -> u64 {
-        self.len().try_into().unwrap_or(u64::MAX)
+        self.len() as u64
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {

@@ -117,12 +117,12 @@ impl<'a> Items<'a> {
         if !(1..=KEY_BYTES_MAX).contains(&key_bytes) {
             return Err(Flaw::KeyLength(index, key_bytes));
         }
-        if at.checked_add(size(pos)) != Some(self.data) {
+        if at.checked_add(pos as usize) != Some(self.data) {
             return Err(Flaw::ElementMisplaced(index));
         }
         let rest = self.page.get(self.data..).unwrap_or_default();
-        let parts = rest.split_at_checked(size(key_bytes));
-        let parts = parts.and_then(|(key, rest)| Some((key, rest.get(..size(value_bytes))?)));
+        let parts = rest.split_at_checked(key_bytes as usize);
+        let parts = parts.and_then(|(key, rest)| Some((key, rest.get(..value_bytes as usize)?)));
         let (key, value) = parts.ok_or(Flaw::ElementOutOfPage(index))?;
         self.check_order(index, key)?;
         let value_at = self.data + key.len();
@@ -158,11 +158,6 @@ impl<'a> Items<'a> {
         }
         Ok(())
     }
-}
-
-/// Where there are more bits in a number than in a size, no page has so many bytes.
-fn size(number: u32) -> usize {
-    usize::try_from(number).unwrap_or(usize::MAX)
 }
 
 pub(super) const HEADER_BYTES: usize = 16;

@@ -10,7 +10,7 @@ pub const PAGE_BYTES_MAX: u64 = 512 << 20;
 /// Reads pages through one buffer.
 #[derive(Debug)]
 pub(super) struct Reader<'a, S: ?Sized> {
-    source: &'a S,
+    pub(super) source: &'a S,
     page_bytes: u64,
     high_water: u64,
     buffer: Vec<u8>,
@@ -29,10 +29,6 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
             first: 0,
             count: 0,
         }
-    }
-
-    pub(super) fn source(&self) -> &'a S {
-        self.source
     }
 
     /// `id` must exist. `ahead` lists the pages that will be read next.
@@ -107,12 +103,7 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         self.count = 0;
         self.buffer.resize(bytes, 0);
         let offset = id.saturating_mul(self.page_bytes);
-        let read = self.source.read_exact_at(&mut self.buffer, offset);
-        read.map_err(|source| Error::Read {
-            offset,
-            bytes,
-            source,
-        })?;
+        self.source.fill(&mut self.buffer, offset)?;
         self.first = id;
         self.count = count;
         Ok(())

@@ -62,14 +62,9 @@ impl<S: PageSource> Database<S> {
 
     /// The top-level buckets, ascending by name, and a walker for them.
     pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), Error> {
-        let Meta {
-            page_bytes,
-            high_water,
-            root,
-            ..
-        } = self.meta;
+        let (root, high_water) = (self.meta.root, self.meta.high_water);
         let mut walker = Walker {
-            reader: Reader::new(&self.source, page_bytes, high_water),
+            reader: Reader::new(&self.source, self.meta.page_bytes, high_water),
             visited: Visited::new(high_water),
             high_water,
         };
@@ -124,7 +119,7 @@ struct Found<'a> {
 
 impl Found<'_> {
     fn value_at(&self) -> u64 {
-        self.at.saturating_add(as_offset(self.item.value_at))
+        self.at.saturating_add(self.item.value_at as u64)
     }
 }
 
@@ -220,15 +215,10 @@ impl<S: PageSource> Walker<'_, S> {
         mut visit: impl FnMut(Found<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut value = vec![0; bytes];
-        let read = self.reader.source().read_exact_at(&mut value, at);
-        read.map_err(|source| Error::Read {
-            offset: at,
-            bytes,
-            source,
-        })?;
+        self.reader.source.fill(&mut value, at)?;
         let flawed = |flaw: Flaw| E::from(flaw.of(page));
         let inner = value.get(BUCKET_BYTES..).unwrap_or_default();
-        let at = at.saturating_add(as_offset(BUCKET_BYTES));
+        let at = at.saturating_add(BUCKET_BYTES as u64);
         let header = Header::parse(inner, 0).map_err(|_| flawed(Flaw::InlinePage))?;
         if header.kind != Kind::Leaf || header.overflow != 0 {
             return Err(flawed(Flaw::InlinePage));
@@ -332,10 +322,6 @@ impl Level {
         };
         self.keys.get(start..end)
     }
-}
-
-fn as_offset(size: usize) -> u64 {
-    u64::try_from(size).unwrap_or(u64::MAX)
 }
 
 const UNBOUNDED: u32 = u32::MAX;

@@ -34,7 +34,11 @@ pub struct Writer<W> {
 pub struct BucketWriter<'a, W> {
     writer: &'a mut Writer<W>,
     name: Vec<u8>,
-    tree: Tree,
+    /// Of each leaf element.
+    flags: u32,
+    last_key: Vec<u8>,
+    /// The unwritten page of each level, leaves first.
+    levels: Vec<Node>,
 }
 
 impl<W: Write + Seek> Writer<W> {
@@ -54,23 +58,27 @@ impl<W: Write + Seek> Writer<W> {
         BucketWriter {
             writer: self,
             name: name.into(),
-            tree: Tree::new(0),
+            flags: 0,
+            last_key: Vec::new(),
+            levels: vec![Node::default()],
         }
     }
 
     /// Writes the root bucket and the meta pages.
     pub fn finish(mut self) -> io::Result<W> {
-        let mut tree = Tree::new(BUCKET);
-        for (name, root) in std::mem::take(&mut self.buckets) {
+        let buckets = std::mem::take(&mut self.buckets);
+        let mut tree = self.bucket("");
+        tree.flags = BUCKET;
+        for (name, root) in buckets {
             // The root page, and a sequence that etcd never uses.
             let value = [root.to_le_bytes(), [0; 8]].concat();
-            tree.put(&mut self, &name, &value)?;
+            tree.put(&name, &value)?;
         }
-        let root = tree.finish(&mut self)?;
+        let root = tree.flush()?;
         self.out.seek(SeekFrom::Start(0))?;
         for txid in [0, 1] {
             let meta = Meta {
-                page_bytes: as_u64(PAGE_BYTES),
+                page_bytes: PAGE_BYTES as u64,
                 root,
                 high_water: self.next_page,
                 txid,
@@ -107,7 +115,7 @@ impl<W: Write + Seek> Writer<W> {
         self.out.write_all(&head)?;
         self.out.write_all(&node.data)?;
         self.out.write_all(&vec![0; pages * PAGE_BYTES - bytes])?;
-        self.next_page += as_u64(pages);
+        self.next_page += pages as u64;
         Ok(id)
     }
 }
@@ -115,41 +123,6 @@ impl<W: Write + Seek> Writer<W> {
 impl<W: Write + Seek> BucketWriter<'_, W> {
     /// Keys must ascend. An invalid key or value is [`io::ErrorKind::InvalidInput`].
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.tree.put(self.writer, key, value)
-    }
-
-    pub fn finish(self) -> io::Result<()> {
-        let root = self.tree.finish(self.writer)?;
-        self.writer.buckets.insert(self.name, root);
-        Ok(())
-    }
-}
-
-/// A tree of which the full pages are written.
-#[derive(Debug)]
-struct Tree {
-    /// Of each element of a leaf.
-    flags: u32,
-    last_key: Vec<u8>,
-    /// The page of each level that is not written yet, leaves first.
-    levels: Vec<Node>,
-}
-
-impl Tree {
-    fn new(flags: u32) -> Self {
-        Self {
-            flags,
-            last_key: Vec::new(),
-            levels: vec![Node::default()],
-        }
-    }
-
-    fn put<W: Write + Seek>(
-        &mut self,
-        writer: &mut Writer<W>,
-        key: &[u8],
-        value: &[u8],
-    ) -> io::Result<()> {
         if key.is_empty() || as_u32(key.len())? > KEY_BYTES_MAX {
             return Err(invalid("a key is empty or too long"));
         }
@@ -162,66 +135,53 @@ impl Tree {
         }
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
-        self.add(writer, 0, key, value, 0)
+        self.add(0, key, value, 0)
     }
 
-    /// Adds an element to the page of a level; one that is full is written before.
-    fn add<W: Write + Seek>(
-        &mut self,
-        writer: &mut Writer<W>,
-        level: usize,
-        key: &[u8],
-        value: &[u8],
-        child: u64,
-    ) -> io::Result<()> {
+    pub fn finish(mut self) -> io::Result<()> {
+        let root = self.flush()?;
+        self.writer.buckets.insert(self.name, root);
+        Ok(())
+    }
+
+    /// Adds an element to the page of a level, or starts a new page if that one is full.
+    fn add(&mut self, level: usize, key: &[u8], value: &[u8], child: u64) -> io::Result<()> {
         if level == self.levels.len() {
             self.levels.push(Node::default());
         }
-        let Some(node) = self.levels.get_mut(level) else {
-            return Ok(());
-        };
+        let node = &mut self.levels[level];
         let least = if level == 0 { 1 } else { 3 };
-        let is_full = node.bytes() + ELEMENT_BYTES + key.len() + value.len() > PAGE_BYTES
-            && node.elements.len() >= least;
-        let full = if is_full {
-            // The last child stays, so that no branch ends with a single one.
-            let kept = if level == 0 { None } else { node.pop() };
-            let full = std::mem::take(node);
-            if let Some((key, element)) = kept {
-                node.push(&key, &[], element.child);
-            }
-            Some(full)
-        } else {
-            None
-        };
-        node.push(key, value, child);
-        match full {
-            Some(full) => self.write(writer, level, &full),
-            None => Ok(()),
+        let fits = node.bytes() + ELEMENT_BYTES + key.len() + value.len() <= PAGE_BYTES;
+        if fits || node.elements.len() < least {
+            node.push(key, value, child);
+            return Ok(());
         }
+        let mut full = std::mem::take(node);
+        // The last child moves to the new page, so that no branch ends up with a single one.
+        if level > 0
+            && let Some((key, element)) = full.pop()
+        {
+            node.push(&key, &[], element.child);
+        }
+        node.push(key, value, child);
+        self.write(level, &full)
     }
 
-    /// Writes a page and names it in the level above.
-    fn write<W: Write + Seek>(
-        &mut self,
-        writer: &mut Writer<W>,
-        level: usize,
-        node: &Node,
-    ) -> io::Result<()> {
-        let id = writer.write(node, kind(level), self.flags)?;
-        self.add(writer, level + 1, node.first_key(), &[], id)
+    /// Writes a page and links it from the level above.
+    fn write(&mut self, level: usize, node: &Node) -> io::Result<()> {
+        let id = self.writer.write(node, kind(level), self.flags)?;
+        self.add(level + 1, node.first_key(), &[], id)
     }
 
-    /// Writes all that is left, and returns the root page.
-    fn finish<W: Write + Seek>(mut self, writer: &mut Writer<W>) -> io::Result<u64> {
+    /// Writes the remaining pages, and returns the root page.
+    fn flush(&mut self) -> io::Result<u64> {
         let mut level = 0;
         loop {
-            let node = self.levels.get_mut(level).map(std::mem::take);
-            let node = node.unwrap_or_default();
+            let node = std::mem::take(&mut self.levels[level]);
             if level + 1 == self.levels.len() {
-                return writer.write(&node, kind(level), self.flags);
+                return self.writer.write(&node, kind(level), self.flags);
             }
-            self.write(writer, level, &node)?;
+            self.write(level, &node)?;
             level += 1;
         }
     }
@@ -291,10 +251,6 @@ fn as_u32(size: usize) -> io::Result<u32> {
     u32::try_from(size).map_err(|_| invalid("a page is too long"))
 }
 
-fn as_u64(size: usize) -> u64 {
-    u64::try_from(size).unwrap_or(u64::MAX)
-}
-
 fn invalid(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, what)
 }
@@ -337,7 +293,7 @@ mod tests {
             let mut pairs = Pairs::new();
             let visit = |element: super::super::Element<'_>| {
                 pairs.insert(element.key.into(), element.value.into());
-                Ok::<(), super::super::Error>(())
+                Ok::<(), crate::snapshot::bbolt::Error>(())
             };
             walker.walk(named.bucket, Order::Key, visit).unwrap();
             all.insert(String::from_utf8(named.name.into()).unwrap(), pairs);

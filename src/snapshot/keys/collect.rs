@@ -11,7 +11,7 @@ use super::{LiveKeys, ValueAt};
 use crate::etcd::ids::Revision;
 use crate::snapshot::store::{Flaw, Record, RecordKey};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::snapshot) struct Collector {
     rows: Rows,
     table: HashTable<Slot>,
@@ -51,12 +51,8 @@ impl Collector {
     #[must_use]
     pub(in crate::snapshot) fn new(compact_revision: Revision) -> Self {
         Self {
-            rows: Rows::default(),
-            table: HashTable::new(),
-            hasher: RandomState::new(),
             compact_revision,
-            deletions: Vec::new(),
-            creations: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -122,7 +118,12 @@ impl Collector {
         if let Some(stored) = self.rows.row_mut(known.row) {
             match (row.modified, row.sub).cmp(&(stored.modified, stored.sub)) {
                 std::cmp::Ordering::Less => {}
-                std::cmp::Ordering::Greater => stored.update(row),
+                std::cmp::Ordering::Greater => {
+                    *stored = Row {
+                        name_at: stored.name_at,
+                        ..row
+                    }
+                }
                 std::cmp::Ordering::Equal => {
                     return Err(Flaw::Unknown("a key has two records of one revision"));
                 }

@@ -61,7 +61,7 @@ impl LiveKeys {
     /// The key at a place in ascending order.
     #[must_use]
     pub fn get(&self, place: usize) -> Option<LiveKey<'_>> {
-        self.rows.live(*self.order.get(place)?)
+        Some(self.rows.live(*self.order.get(place)?))
     }
 
     #[must_use]
@@ -73,26 +73,6 @@ impl LiveKeys {
     }
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = LiveKey<'_>> {
-        // Every row in the order is a live one, so none is left out.
-        self.order
-            .iter()
-            .map(|row| self.rows.live(*row).unwrap_or(NO_KEY))
-    }
-
-    #[must_use]
-    pub fn memory_bytes(&self) -> usize {
-        self.rows.memory_bytes() + self.order.capacity() * size_of::<u32>()
+        self.order.iter().map(|row| self.rows.live(*row))
     }
 }
-
-const NO_KEY: LiveKey<'static> = LiveKey {
-    key: b"",
-    created: Revision(0),
-    modified: Revision(0),
-    version: 0,
-    lease: LeaseId(0),
-    value: ValueAt {
-        offset: 0,
-        bytes: 0,
-    },
-};

@@ -28,16 +28,6 @@ pub(super) struct Row {
     pub(super) sub: u32,
 }
 
-impl Row {
-    /// Takes what another record says of the same key.
-    pub(super) fn update(&mut self, newer: Self) {
-        *self = Self {
-            name_at: self.name_at,
-            ..newer
-        };
-    }
-}
-
 impl Rows {
     pub(super) fn len(&self) -> usize {
         self.rows.len()
@@ -65,9 +55,9 @@ impl Rows {
         start..next.map_or(self.names.len(), |row| row.name_at)
     }
 
-    pub(super) fn live(&self, place: u32) -> Option<LiveKey<'_>> {
-        let row = self.rows.get(usize::try_from(place).ok()?)?;
-        Some(LiveKey {
+    pub(super) fn live(&self, place: u32) -> LiveKey<'_> {
+        let row = &self.rows[place as usize];
+        LiveKey {
             key: self.name(place),
             created: Revision(row.created),
             modified: Revision(row.modified),
@@ -77,7 +67,7 @@ impl Rows {
                 offset: row.value,
                 bytes: row.value_bytes,
             },
-        })
+        }
     }
 
     /// Drops the tombstones. The rest moves to other places.
@@ -92,12 +82,10 @@ impl Rows {
             };
             let name_bytes = name.len();
             self.names.copy_within(name, names_end);
-            if let Some(slot) = self.rows.get_mut(live) {
-                *slot = Row {
-                    name_at: names_end,
-                    ..row
-                };
-            }
+            self.rows[live] = Row {
+                name_at: names_end,
+                ..row
+            };
             live += 1;
             names_end += name_bytes;
         }
@@ -105,9 +93,5 @@ impl Rows {
         self.names.truncate(names_end);
         self.rows.shrink_to_fit();
         self.names.shrink_to_fit();
-    }
-
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.names.capacity() + self.rows.capacity() * size_of::<Row>()
     }
 }

@@ -1,5 +1,6 @@
 //! The records of buckets `members`, `members_removed` and `cluster`, and the conf state in `meta`.
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{Flaw, text};
@@ -9,18 +10,14 @@ use crate::etcd::member::{Member, list};
 /// The record can be stale: 3.5.1 to 3.5.19 never store a change of a member, and `snapshot
 /// restore` leaves different records in different releases.
 pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Flaw> {
-    let member: Member = serde_json::from_slice(value).map_err(Flaw::Json)?;
+    let member: Member = json(value)?;
     if member_id(key)? != member.id {
         return Err(Flaw::Mismatch("members"));
     }
     Ok(member)
 }
 
-pub(in crate::snapshot) fn removed_member(key: &[u8]) -> Result<MemberId, Flaw> {
-    member_id(key)
-}
-
-fn member_id(key: &[u8]) -> Result<MemberId, Flaw> {
+pub(in crate::snapshot) fn member_id(key: &[u8]) -> Result<MemberId, Flaw> {
     let digits = text("the id of a member", key)?;
     MemberId::parse_hex(&digits).ok_or(Flaw::Unknown("its key is no member id"))
 }
@@ -42,7 +39,7 @@ pub struct ConfState {
     pub auto_leave: bool,
 }
 
-pub(in crate::snapshot) fn conf_state(value: &[u8]) -> Result<ConfState, Flaw> {
+pub(in crate::snapshot) fn json<T: DeserializeOwned>(value: &[u8]) -> Result<T, Flaw> {
     serde_json::from_slice(value).map_err(Flaw::Json)
 }
 
@@ -53,14 +50,6 @@ pub struct Downgrade {
     pub target: String,
     #[serde(default, rename = "enabled")]
     pub is_enabled: bool,
-}
-
-/// Reads a downgrade.
-///
-/// # Errors
-/// If it is none.
-pub(in crate::snapshot) fn downgrade(value: &[u8]) -> Result<Downgrade, Flaw> {
-    serde_json::from_slice(value).map_err(Flaw::Json)
 }
 
 #[cfg(test)]
@@ -89,8 +78,8 @@ mod tests {
         }
         let deep = "[".repeat(100_000);
         assert!(member(b"7", deep.as_bytes()).is_err());
-        assert!(removed_member(b"7g").is_err() && removed_member(b"").is_err());
-        assert_eq!(removed_member(b"ff").unwrap(), MemberId(255));
+        assert!(member_id(b"7g").is_err() && member_id(b"").is_err());
+        assert_eq!(member_id(b"ff").unwrap(), MemberId(255));
     }
 
     #[test]
@@ -100,11 +89,11 @@ mod tests {
             voters: vec![MemberId(12_544_681_736_289_351_421)],
             ..ConfState::default()
         };
-        assert_eq!(conf_state(stored).unwrap(), expected);
-        assert_eq!(conf_state(b"{}").unwrap(), ConfState::default());
-        assert!(conf_state(br#"{"voters":["a"]}"#).is_err());
+        assert_eq!(json::<ConfState>(stored).unwrap(), expected);
+        assert_eq!(json::<ConfState>(b"{}").unwrap(), ConfState::default());
+        assert!(json::<ConfState>(br#"{"voters":["a"]}"#).is_err());
         let stored = br#"{"target-version":"3.5.0","enabled":true}"#;
-        let found = downgrade(stored).unwrap();
+        let found = json::<Downgrade>(stored).unwrap();
         assert_eq!((found.target.as_str(), found.is_enabled), ("3.5.0", true));
     }
 }

@@ -4,7 +4,7 @@ use super::{Flaw, number, open_enum, signed, u64_be};
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::etcd::wire::Fields;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     pub id: LeaseId,
     /// As granted, in seconds.
@@ -15,11 +15,7 @@ pub struct Lease {
 
 pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<Lease, Flaw> {
     let id = u64_be("the key of a lease", key)?.cast_signed();
-    let mut found = Lease {
-        id: LeaseId(0),
-        ttl: 0,
-        remaining: 0,
-    };
+    let mut found = Lease::default();
     let mut fields = Fields::of(value);
     while let Some((field, wire)) = fields.next()? {
         match field {

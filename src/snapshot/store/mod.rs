@@ -15,7 +15,7 @@ mod revision;
 
 pub(super) use auth::{role, user};
 pub use cluster::{ConfState, Downgrade};
-pub(super) use cluster::{conf_state, downgrade, member, removed_member};
+pub(super) use cluster::{json, member, member_id};
 pub use lease::Lease;
 pub(super) use lease::{alarm, lease};
 pub(super) use record::{Record, put, without_lease};

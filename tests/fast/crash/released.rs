@@ -289,7 +289,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
 #[tokio::test(start_paused = true)]
 async fn a_captured_log_is_replayed() {
     for (release, log) in [(WITH_LEASES, "captured.log"), (LEASELESS, "captured")] {
-        let dir = MemberDir::open(&folder(release).join(log), None).unwrap();
+        let dir = MemberDir::open(&folder(release).join(log)).unwrap();
         let cluster = dir.cluster();
         let recovery = Recovery::of(vec![dir]).unwrap();
         recovery.check_members().unwrap();

@@ -88,7 +88,6 @@ async fn h01_no_stream_dial_and_h02_no_post_is_answered_with_a_fatal_status() {
         assert!(STATUSES.contains(&answer.status), "{what}: {}", answer.head);
         assert!(![403, 410].contains(&answer.status), "{what}");
     }
-    assert_eq!(learner.transport.stats().answers_replaced.value(), 0);
 }
 
 trait ConcatAll<T> {

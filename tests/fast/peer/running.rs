@@ -1,8 +1,10 @@
 //! A learner's task with the far ends of its channels.
 
+use std::sync::Arc;
+
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer::learner::{Channels, Cut, Delivery, End, Installed, Learner, View};
-use etcd_syncer::peer::snapshot::Database;
+use etcd_syncer::peer::snapshot::SpoolFile;
 use etcd_syncer::peer::{Inbound, Transport};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -20,7 +22,7 @@ pub(crate) struct Running {
 
 /// A snapshot to be installed.
 pub(crate) struct Delivered {
-    pub(crate) database: Database,
+    pub(crate) database: Arc<SpoolFile>,
     pub(crate) at: Cut,
     pub(crate) installed: Installed,
 }

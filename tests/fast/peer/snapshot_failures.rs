@@ -26,7 +26,7 @@ async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
 }
 
 fn why(learner: &Learner) -> String {
-    let progress = learner.transport.snapshot_progress().borrow().clone();
+    let progress = learner.transport.snapshot_progress();
     match progress.unwrap().phase {
         Phase::Failed { why, .. } => why,
         other => panic!("{other:?}"),

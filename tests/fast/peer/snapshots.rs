@@ -88,25 +88,21 @@ async fn a_snapshot_is_spooled_handed_over_held_and_answered() {
 
     let received = learner.recv_snapshot().await;
     assert_eq!(learner.spooled(), ["4-285-7-0.db"]);
-    assert_eq!(
-        received.database().path(),
-        learner.spool.join("4-285-7-0.db")
-    );
-    assert_eq!(std::fs::read(received.database().path()).unwrap(), content);
-    assert_eq!(received.database().bytes(), 5_000_001);
+    assert_eq!(received.database.path(), learner.spool.join("4-285-7-0.db"));
+    assert_eq!(std::fs::read(received.database.path()).unwrap(), content);
+    assert_eq!(received.database.bytes(), 5_000_001);
     assert_eq!(
         (
-            received.from(),
-            received.term(),
-            received.index(),
-            received.snapshot_term()
+            received.offer().from,
+            received.offer().term,
+            received.offer().index,
+            received.offer().snapshot_term
         ),
         (leader.id, Term(4), RaftIndex(285), Term(2))
     );
-    assert_eq!(received.conf_state().voters, [7]);
     let mut message = snapshot_message(leader.id, 4, 285);
     message.snapshot.as_mut().unwrap().data.clear();
-    assert_eq!(*received.message(), message);
+    assert_eq!(*received.message, message);
 
     assert!(upload.is_held(Duration::from_secs(2)).await);
     assert_eq!(received.cancelled(), None);
@@ -251,12 +247,7 @@ async fn a_newer_term_ends_a_transfer_at_once_and_without_a_pause() {
     assert_eq!(learner.recv_message().await, beat);
     assert!(!learner.is_paused(&old));
     assert!(learner.inbox.try_recv().is_err());
-    let progress = learner
-        .transport
-        .snapshot_progress()
-        .borrow()
-        .clone()
-        .unwrap();
+    let progress = learner.transport.snapshot_progress().unwrap();
     assert_eq!(
         progress.phase,
         Phase::Cancelled(Cancelled::NewerTerm(Term(5)))
@@ -290,7 +281,7 @@ async fn a_newer_term_ends_a_held_request_and_the_holder_is_told() {
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
     // It is still a state of the primary, and may be installed.
-    assert!(received.database().path().exists());
+    assert!(received.database.path().exists());
     received.installed();
     learner.await_spooled(&[]).await;
     assert!(!learner.is_paused(&old));
@@ -316,7 +307,10 @@ async fn a_new_leaders_snapshot_takes_the_place_of_the_old_ones() {
         .await;
     third.end().await;
     let latest = learner.recv_snapshot().await;
-    assert_eq!((latest.from(), latest.index()), (old.id, RaftIndex(295)));
+    assert_eq!(
+        (latest.offer().from, latest.offer().index),
+        (old.id, RaftIndex(295))
+    );
     drop(held);
     learner.await_spooled(&["6-295-7-2.db"]).await;
     assert!(!learner.is_paused(&old) && !learner.is_paused(&new));
@@ -333,7 +327,7 @@ async fn a_second_snapshot_of_one_leader_takes_the_place_of_the_first() {
     let second = send(&learner, &leader, 4, 285).await;
     assert!(first.answer().await.is_none());
     let held = learner.recv_snapshot().await;
-    assert_eq!(held.database().path(), learner.spool.join("4-285-7-1.db"));
+    assert_eq!(held.database.path(), learner.spool.join("4-285-7-1.db"));
     let third = send(&learner, &leader, 4, 285).await;
     assert!(second.answer().await.is_none());
     assert_eq!(cancelled(&held).await, Cancelled::Replaced);
@@ -372,7 +366,7 @@ async fn a_leader_that_goes_away_while_it_waits_is_told_to_the_holder() {
     let received = learner.recv_snapshot().await;
     drop(upload);
     assert_eq!(cancelled(&received).await, Cancelled::Disconnected);
-    assert!(received.database().path().exists());
+    assert!(received.database.path().exists());
     assert!(!learner.is_paused(&leader), "it may still be installed");
     drop(received);
     assert!(learner.is_paused(&leader));
@@ -432,9 +426,9 @@ async fn neither_a_held_nor_a_growing_snapshot_keeps_the_transport_from_ending()
 async fn its_progress_can_be_watched() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
-    let progress = learner.transport.snapshot_progress();
-    assert_eq!(*progress.borrow(), None);
-    let shown = || progress.borrow().clone().unwrap();
+    let transport = learner.transport.clone();
+    assert_eq!(transport.snapshot_progress(), None);
+    let shown = || transport.snapshot_progress().unwrap();
     let mut upload = begin(&learner, &leader, 4, 285).await;
     eventually(|| shown().bytes == 100_000).await;
     let first = shown();
@@ -447,7 +441,7 @@ async fn its_progress_can_be_watched() {
     upload.end().await;
     let received = learner.recv_snapshot().await;
     assert_eq!(shown().bytes, 150_000);
-    assert!(matches!(shown().phase, Phase::Held { .. }));
+    assert!(matches!(shown().phase, Phase::Held));
     received.installed();
     assert_eq!(shown().phase, Phase::Installed);
     assert_eq!(upload.answer().await.unwrap().status, 204);

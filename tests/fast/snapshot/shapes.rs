@@ -27,7 +27,6 @@ pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspac
         .map(|stored| Some(&stored.4))
         .collect();
     let mut last = 0;
-    assert_eq!(values.left(), wanted.len());
     while let Some((place, value)) = values.next_value().unwrap() {
         assert_eq!(stored[place].take().map(Vec::as_slice), Some(value));
         assert!(at(place).offset >= last);

@@ -66,7 +66,7 @@ async fn check(version: Version) -> Result<()> {
     let release = cluster.binaries()?.version.clone();
     let with_effects = ["wal", "--json", "--etcd-version", &release];
     let lines = dump_json(&with_effects, dir).await?;
-    let entries = wal::collect_committed(dir)?;
+    let entries = super::committed_entries(dir)?;
     ensure!(lines.len() == entries.len() + 2);
     ensure!(lines[0]["wal"]["end"] == "clean", "{}", lines[0]);
     ensure!(lines[0]["wal"]["last"] == entries.len(), "{}", lines[0]);
@@ -129,7 +129,7 @@ async fn check(version: Version) -> Result<()> {
 /// it was.
 async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Result<()> {
     let dir = cluster.data_dir(0)?.to_owned();
-    let entries = wal::collect_committed(&dir)?;
+    let entries = super::committed_entries(&dir)?;
     let mut writer = Writer::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
     let start = Snapshot {
         release: Release::parse(release),

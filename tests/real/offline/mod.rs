@@ -10,8 +10,12 @@ mod restored;
 mod stopped;
 mod three;
 
+use std::path::Path;
+
 use anyhow::Result;
 use etcd_syncer::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer::etcd::pb::raftpb::Entry;
+use etcd_syncer::etcd::wal::{self, Wal};
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replay::offline::{MemberDir, Recovery};
@@ -20,9 +24,8 @@ use crate::harness::Cluster;
 
 /// What these members' data directories are together.
 fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {
-    let open = |member: &usize| -> Result<MemberDir> {
-        Ok(MemberDir::open(cluster.data_dir(*member)?, None)?)
-    };
+    let open =
+        |member: &usize| -> Result<MemberDir> { Ok(MemberDir::open(cluster.data_dir(*member)?)?) };
     let dirs = members.iter().map(open).collect::<Result<Vec<_>>>()?;
     Ok(Recovery::of(dirs)?)
 }
@@ -33,4 +36,11 @@ fn at_the_beginning(primary: ClusterId) -> Checkpoint {
         member: MemberId(1),
         ..Checkpoint::beginning(primary, [1; 32], Prefixes::default())
     }
+}
+
+/// The entries that a stopped member's own log marks as committed: all, after a clean stop.
+fn committed_entries(path: &Path) -> Result<Vec<Entry>> {
+    let wal = Wal::open(wal::locate(path)?)?;
+    let entries = wal.entries(wal.first(), wal.commit())?;
+    Ok(entries.collect::<Result<_, _>>()?)
 }

@@ -65,7 +65,7 @@ async fn check(version: Version) -> Result<()> {
 
     let restored = folder.path().join("restored");
     restore(&cluster, &saved, &restored).await?;
-    let found = Recovery::of(vec![MemberDir::open(&restored, None)?])?;
+    let found = Recovery::of(vec![MemberDir::open(&restored)?])?;
     ensure!(found.bound() == RaftIndex(1));
     let refused = found.after(&at_the_beginning(found.cluster())).err();
     ensure!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::CompactionOptions;
-use etcd_syncer::etcd::wal::{self, End};
+use etcd_syncer::etcd::wal::End;
 use etcd_syncer::replay::offline::Basis;
 
 use super::load::Load;
@@ -39,7 +39,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
         "a clean stop leaves nothing open"
     );
     ensure!(found.bound().0 >= applied && applied > 700, "{applied}");
-    let entries = wal::collect_committed(cluster.data_dir(0)?)?;
+    let entries = super::committed_entries(cluster.data_dir(0)?)?;
     ensure!(entries.len() as u64 == found.bound().0);
     let ours = Content::of_log(&cluster, &found)?;
     drop(found);

@@ -154,7 +154,6 @@ async fn directories_that_do_not_belong_together() -> Result<()> {
     let open = |cluster: &Cluster| -> Result<_> {
         Ok(etcd_syncer::replay::offline::MemberDir::open(
             cluster.data_dir(0)?,
-            None,
         )?)
     };
     let foreign = Recovery::of(vec![open(&one)?, open(&other)?]);

@@ -51,9 +51,9 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     let members = group.voters.iter().chain(&group.learners);
     ensure!(members.copied().collect::<BTreeSet<_>>() == listed);
     ensure!(group.learners == [us.found.identity.us.0], "{group:?}");
-    let shown = us.transport.snapshot_progress().borrow().clone().unwrap();
+    let shown = us.transport.snapshot_progress().unwrap();
     ensure!(shown.bytes == snapshot.database.bytes(), "{shown:?}");
-    ensure!(matches!(shown.phase, Phase::Held { .. }), "{shown:?}");
+    ensure!(matches!(shown.phase, Phase::Held), "{shown:?}");
 
     // Far more than the log keeps, while nobody answers.
     for _ in 0..10 {

@@ -1,0 +1,133 @@
+//! The HTTP/1 client: one connection for each request. IO.
+//!
+//! No pool (members close a connection that idles for five seconds), no redirects, no proxies.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{HOST, HeaderMap, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Error, Stream, Target, Tls, UrlError};
+
+/// Largest read from a connection; also bounds the head of a response.
+const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Connect(#[from] Error),
+    /// The connection broke, or does not carry HTTP.
+    #[error("the request failed")]
+    Exchange(#[from] hyper::Error),
+    #[error("cannot write a request header")]
+    Header(#[from] hyper::http::Error),
+    #[error("no answer within {} ms", waited.as_millis())]
+    Timeout { waited: Duration },
+    #[error("the answer exceeds {limit_bytes} bytes")]
+    TooLong { limit_bytes: usize },
+}
+
+#[derive(Debug, Default)]
+pub struct HttpCall {
+    pub method: Method,
+    pub path: String,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+/// A response whose body is still to be read. Dropping it closes the connection.
+#[derive(Debug)]
+pub struct Exchange {
+    pub response: Response<Incoming>,
+    /// Its error also shows in the response or the body.
+    _connection: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+#[derive(Debug)]
+pub struct Reply {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl HttpCall {
+    pub fn get(path: impl Into<String>) -> Self {
+        Self {
+            path: path.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Sends the request and waits for the head of the response, all within `limit`.
+    pub async fn open(
+        self,
+        tls: Option<&Tls>,
+        url: &str,
+        limit: Duration,
+    ) -> Result<Exchange, HttpError> {
+        let opened = timeout(limit, Box::pin(self.start(tls, url))).await;
+        opened.unwrap_or(Err(HttpError::Timeout { waited: limit }))
+    }
+
+    /// Sends the request and reads the whole response, all within `limit`.
+    pub async fn send(
+        self,
+        tls: Option<&Tls>,
+        url: &str,
+        limit: Duration,
+        limit_bytes: usize,
+    ) -> Result<Reply, HttpError> {
+        let reading = async { self.start(tls, url).await?.read(limit_bytes).await };
+        let read = timeout(limit, Box::pin(reading)).await;
+        read.unwrap_or(Err(HttpError::Timeout { waited: limit }))
+    }
+
+    async fn start(self, tls: Option<&Tls>, url: &str) -> Result<Exchange, HttpError> {
+        let target = Target::parse(url)?;
+        let stream = Box::pin(Stream::connect(&target, tls, None)).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+            .max_buf_size(RECEIVE_BUFFER_BYTES)
+            .handshake(TokioIo::new(stream.with_write_timeout()))
+            .await?;
+        let request = Request::builder().method(self.method).uri(self.path);
+        let mut request = request.body(Full::new(self.body))?;
+        *request.headers_mut() = self.headers;
+        let host = HeaderValue::from_str(target.authority()).map_err(hyper::http::Error::from)?;
+        request.headers_mut().insert(HOST, host);
+        // Queue the request first: a connection reports why it broke only to a pending request.
+        let answering = sender.send_request(request);
+        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        Ok(Exchange {
+            response: answering.await?,
+            _connection: connection,
+        })
+    }
+}
+
+impl Exchange {
+    /// Memory grows as bytes arrive, regardless of the announced length.
+    pub async fn read(self, limit_bytes: usize) -> Result<Reply, HttpError> {
+        let (head, mut body) = self.response.into_parts();
+        let mut whole = BytesMut::new();
+        while let Some(frame) = body.frame().await {
+            let chunk = frame?.into_data().unwrap_or_default();
+            if whole.len().saturating_add(chunk.len()) > limit_bytes {
+                return Err(HttpError::TooLong { limit_bytes });
+            }
+            whole.extend_from_slice(&chunk);
+        }
+        Ok(Reply {
+            status: head.status,
+            headers: head.headers,
+            body: whole.freeze(),
+        })
+    }
+}
