@@ -160,10 +160,20 @@ impl ReceiveBuffer {
         Ok(())
     }
 
-    fn step(&mut self, now: Instant, message: Message) -> Result<(), Error> {
+    fn step(&mut self, now: Instant, mut message: Message) -> Result<(), Error> {
         if !message.entries.is_empty() && !self.make_room(now, &message) {
-            self.reorder.note_dropped(now, &message);
-            return Ok(());
+            let committed = self.node.committed();
+            if self.node.durable() < committed || message.commit <= committed.0 {
+                self.reorder.note_dropped(now, &message);
+                return Ok(());
+            }
+            // The buffer is full of uncommitted entries, and only an append can commit them: a
+            // heartbeat's commit index stops at our last acknowledgement. Accept its committed part
+            // only, so that the limit is never exceeded by more than one message.
+            if message.last_index() > message.commit {
+                self.reorder.note_dropped(now, &message);
+                message.entries.retain(|e| e.index <= message.commit);
+            }
         }
         let costs: Vec<_> = message
             .entries

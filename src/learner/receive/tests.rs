@@ -314,3 +314,43 @@ fn a_gap_behind_an_uncommitted_entry_is_told() {
     let answers: Vec<_> = std::iter::from_fn(|| buffer.node.poll_message()).collect();
     assert!(answers.iter().any(|answer| answer.reject), "{answers:?}");
 }
+
+const LIMIT_ENTRIES: u64 = 20;
+const COST_BYTES: usize = ENTRY_BYTES + ENTRY_OVERHEAD_BYTES;
+const LIMIT_BYTES: usize = (LIMIT_ENTRIES as usize + 1) * COST_BYTES;
+
+/// A leader whose voters are slow has filled our buffer with uncommitted entries.
+fn full_of_uncommitted_entries() -> World {
+    let mut world = World::new(200, LIMIT_BYTES);
+    world.leader.next = 1;
+    world.leader.probing = false;
+    for mut append in world.leader.send() {
+        append.commit = 0;
+        world.buffer.handle_message(world.now, append).unwrap();
+    }
+    assert_eq!(world.buffer.node.last_index().0, LIMIT_ENTRIES);
+    world
+}
+
+#[test]
+fn a_buffer_full_of_uncommitted_entries_still_learns_of_their_commit() {
+    full_of_uncommitted_entries().finish(false, 7);
+}
+
+#[test]
+fn a_commit_index_that_creeps_does_not_grow_a_full_buffer() {
+    let mut world = full_of_uncommitted_entries();
+    for commit in 1..=30 {
+        let mut leader = Leader::new(200);
+        leader.next = world.buffer.node.last_index().0 + 1;
+        let mut append = leader.send().remove(0);
+        append.commit = commit;
+        world.buffer.handle_message(world.now, append).unwrap();
+        assert_eq!(world.buffer.node.committed().0, commit);
+        assert!(world.buffer.held_bytes() <= LIMIT_BYTES, "at {commit}");
+        world
+            .buffer
+            .handle_durable(world.now, RaftIndex(commit))
+            .unwrap();
+    }
+}
