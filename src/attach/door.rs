@@ -36,9 +36,9 @@ impl Door {
         let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
         let port = Arc::new(port);
         // Nothing is received before there is a learner.
-        let (transport, _inbox) = Transport::new(peer::Config {
+        let (transport, _inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
-            ..peer::Config::default()
+            ..peer::TransportConfig::default()
         });
         let ended = CancellationToken::new();
         let (serving, served, until) = (transport.clone(), Arc::clone(&port), ended.clone());

@@ -12,7 +12,7 @@ use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
-use crate::replay::{self, From, Listed, Report, Tail};
+use crate::replay::{self, ReplayFrom, ReplayReport, Tail, TailEntry};
 use crate::status::Events;
 
 /// Options of `replay`.
@@ -69,16 +69,16 @@ pub(super) struct Args {
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
     let from = match args.snapshot {
-        Some(file) => From::Snapshot {
+        Some(file) => ReplayFrom::Snapshot {
             file,
             wal: args.wal,
         },
-        None => From::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
+        None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
     let standby = args.standby.check().map_err(usage)?;
     let replica = args.stream.check(&standby).map_err(usage)?;
     let commands = Commands::new(&standby.reached, &Reached::default(), &replica.stream, "");
-    let options = replay::Options {
+    let options = replay::ReplayOptions {
         from,
         primary_version: args.primary_version,
         primary_cluster: args.primary_cluster_id,
@@ -109,7 +109,7 @@ pub(super) fn cluster(text: &str) -> Result<ClusterId, String> {
     ClusterId::parse_hex(text).ok_or_else(|| "it is no hexadecimal number".to_owned())
 }
 
-fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
     let mut line = |name: &str, text: String| writeln!(out, "{name:<13} {text}");
     line("stream", report.stream.clone())?;
     line("primary", report.primary.to_string())?;
@@ -176,7 +176,7 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
     }
 }
 
-fn as_json(report: &Report) -> Value {
+fn as_json(report: &ReplayReport) -> Value {
     let entries = report.tallies.iter();
     let entries: serde_json::Map<String, Value> = entries
         .map(|(kind, tally)| ((*kind).to_owned(), json!(tally)))
@@ -200,7 +200,7 @@ fn as_json(report: &Report) -> Value {
 }
 
 fn tail_json(tail: &Tail) -> Value {
-    let listed = |entry: &Listed| {
+    let listed = |entry: &TailEntry| {
         let keys: Vec<String> = entry.keys.iter().map(ToString::to_string).collect();
         json!({
             "index": entry.index,

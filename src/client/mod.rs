@@ -33,8 +33,8 @@ pub use leases::Granted;
 pub use members::{Figures, Members, Reading};
 pub use wait::{Wait, aloud};
 
-use crate::etcd::channel::Patience;
-use crate::etcd::session::{self, Connection, Login, Session};
+use crate::etcd::channel::ChannelTimeouts;
+use crate::etcd::session::{self, Connection, LoginOutcome, Session};
 use crate::exit::{Exit, Fatal};
 
 /// The largest answer that is read: etcd takes no request above 512 MiB, so no value is larger.
@@ -310,7 +310,7 @@ impl Cluster {
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let patience = Patience {
+        let patience = ChannelTimeouts {
             connect: self.options.timeout,
             ping: Some(Duration::from_secs(5)),
         };
@@ -324,7 +324,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the cluster does not answer, or refuses user or password.
-    pub async fn log_in(&self, connection: &Connection) -> Result<Login, Failure> {
+    pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Failure> {
         let log_in = async {
             let login = self.session.log_in(connection).await;
             login.map_err(etcd_client::Error::GRpcStatus)

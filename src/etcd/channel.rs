@@ -14,11 +14,11 @@ use tonic::codegen::{Service, StdError};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::tls::{Error, Refusal, Stream, Target, Tls};
+use crate::tls::{ConnectionError, Refusal, Stream, Target, Tls};
 
 /// Timeouts of a channel.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct ChannelTimeouts {
     pub connect: Duration,
     /// Both the interval and the timeout of keep-alive pings; None disables them.
     pub ping: Option<Duration>,
@@ -39,7 +39,7 @@ impl ToEndpoint {
     pub(super) fn new(
         endpoint: &str,
         tls: Option<Tls>,
-        patience: Patience,
+        patience: ChannelTimeouts,
     ) -> Result<Self, etcd_client::Error> {
         let target = Target::parse(endpoint);
         let target = target.map_err(|why| etcd_client::Error::InvalidArgs(why.to_string()))?;
@@ -59,7 +59,7 @@ impl ToEndpoint {
                 let connected = timeout(patience.connect, Box::pin(connecting)).await;
                 let stream = connected.unwrap_or_else(|_| {
                     let who = target.authority().to_owned();
-                    Err(Error::Silent(who, patience.connect))
+                    Err(ConnectionError::Silent(who, patience.connect))
                 });
                 let stream = stream.map_err(|error| ConnectError(error.into()))?;
                 *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = stream.refusal();

@@ -4,7 +4,7 @@
 //! message's effect. So messages are checked here before decoding, against tables generated from
 //! `proto/`.
 
-use super::wire::{Fields, Flaw, Wire};
+use super::wire::{Wire, WireFields, WireFlaw};
 
 /// The fields of a message.
 #[derive(Debug)]
@@ -37,14 +37,14 @@ pub struct LeftOut {
 
 /// Why a message cannot be decoded without loss. Never quotes its content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Finding {
+pub enum SchemaError {
     /// `path` names the fields that lead there.
     #[error("unknown field {number} in {path}")]
     UnknownField { path: String, number: u64 },
     #[error("field {number} in {path} has another type than it should")]
     WrongType { path: String, number: u64 },
     #[error("{path} cannot be read: {flaw}")]
-    Malformed { path: String, flaw: Flaw },
+    Malformed { path: String, flaw: WireFlaw },
     #[error("messages are nested more than {DEPTH_MAX} deep")]
     TooDeep,
 }
@@ -58,7 +58,7 @@ include!(concat!(env!("OUT_DIR"), "/schema.rs"));
 impl Schema {
     /// Checks every field of a shallow message, called `name` in findings. Damage anywhere takes
     /// precedence over an unknown field, since it is no sign of a newer release.
-    pub(crate) fn check(&self, name: &str, bytes: &[u8]) -> Result<(), Finding> {
+    pub(crate) fn check(&self, name: &str, bytes: &[u8]) -> Result<(), SchemaError> {
         let mut walk = Walk::of(name);
         walk.check(self, bytes)?;
         walk.unknown.map_or(Ok(()), Err)
@@ -70,7 +70,7 @@ impl Schema {
         &self,
         name: &str,
         bytes: &[u8],
-    ) -> Result<(Option<Vec<u8>>, LeftOut), Finding> {
+    ) -> Result<(Option<Vec<u8>>, LeftOut), SchemaError> {
         let mut walk = Walk::of(name);
         let sifted = walk.sift(self, bytes)?;
         Ok((sifted, walk.left_out))
@@ -79,7 +79,7 @@ impl Schema {
 
 struct Walk<'a> {
     path: Vec<&'a str>,
-    unknown: Option<Finding>,
+    unknown: Option<SchemaError>,
     left_out: LeftOut,
 }
 
@@ -92,8 +92,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn check(&mut self, schema: &Schema, bytes: &[u8]) -> Result<(), Finding> {
-        let mut fields = Fields::of(bytes);
+    fn check(&mut self, schema: &Schema, bytes: &[u8]) -> Result<(), SchemaError> {
+        let mut fields = WireFields::of(bytes);
         loop {
             match self.next(schema, &mut fields) {
                 Ok(None) => return Ok(()),
@@ -103,7 +103,7 @@ impl<'a> Walk<'a> {
                     self.path.pop();
                 }
                 Ok(Some(_)) => {}
-                Err(unknown @ Finding::UnknownField { .. }) => {
+                Err(unknown @ SchemaError::UnknownField { .. }) => {
                     self.unknown.get_or_insert(unknown);
                 }
                 Err(finding) => return Err(finding),
@@ -113,12 +113,12 @@ impl<'a> Walk<'a> {
 
     /// Members encode unknown fields after all known ones, so everything from the first unknown
     /// field to the end of the message is stripped.
-    fn sift(&mut self, schema: &Schema, bytes: &[u8]) -> Result<Option<Vec<u8>>, Finding> {
+    fn sift(&mut self, schema: &Schema, bytes: &[u8]) -> Result<Option<Vec<u8>>, SchemaError> {
         if self.path.len() > DEPTH_MAX {
-            return Err(Finding::TooDeep);
+            return Err(SchemaError::TooDeep);
         }
         let mut sifted: Option<Vec<u8>> = None;
-        let mut fields = Fields::of(bytes);
+        let mut fields = WireFields::of(bytes);
         loop {
             let (before, rest) = bytes.split_at(bytes.len() - fields.rest_bytes());
             let changed = match self.next(schema, &mut fields) {
@@ -138,8 +138,8 @@ impl<'a> Walk<'a> {
                 Ok(Some(_)) => None,
                 // Members cannot read that either.
                 Err(
-                    damage @ Finding::Malformed {
-                        flaw: Flaw::Truncated,
+                    damage @ SchemaError::Malformed {
+                        flaw: WireFlaw::Truncated,
                         ..
                     },
                 ) => return Err(damage),
@@ -162,9 +162,9 @@ impl<'a> Walk<'a> {
     fn next<'b>(
         &self,
         schema: &Schema,
-        fields: &mut Fields<'b>,
-    ) -> Result<Option<(&'static Field, Wire<'b>)>, Finding> {
-        let malformed = |flaw| Finding::Malformed {
+        fields: &mut WireFields<'b>,
+    ) -> Result<Option<(&'static Field, Wire<'b>)>, SchemaError> {
+        let malformed = |flaw| SchemaError::Malformed {
             path: self.path.join("."),
             flaw,
         };
@@ -173,7 +173,7 @@ impl<'a> Walk<'a> {
         };
         let Some(field) = schema.0.iter().find(|(known, ..)| *known == number) else {
             let path = self.path.join(".");
-            return Err(Finding::UnknownField { path, number });
+            return Err(SchemaError::UnknownField { path, number });
         };
         let (_, _, form) = field;
         match (form, wire) {
@@ -181,13 +181,13 @@ impl<'a> Walk<'a> {
             (Form::Number | Form::Numbers, Wire::Varint(_))
             | (Form::Bytes | Form::Text | Form::Message(_), Wire::Delimited(_)) => {}
             (Form::Numbers, Wire::Delimited(packed)) => {
-                Fields::numbers(packed).map_err(malformed)?;
+                WireFields::numbers(packed).map_err(malformed)?;
             }
             (Form::Number | Form::Uint32, Wire::Delimited(_))
             | (Form::Uint32 | Form::Bytes | Form::Text | Form::Message(_), Wire::Varint(_))
             | (_, Wire::Fixed) => {
                 let path = self.path.join(".");
-                return Err(Finding::WrongType { path, number });
+                return Err(SchemaError::WrongType { path, number });
             }
         }
         Ok(Some((field, wire)))

@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 use tower::util::BoxCloneSyncService;
 
-use crate::etcd::channel::{Patience, ToEndpoint};
+use crate::etcd::channel::{ChannelTimeouts, ToEndpoint};
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
@@ -45,7 +45,7 @@ pub struct Session {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Login {
+pub enum LoginOutcome {
     /// There is a new token.
     Done,
     /// The cluster does not check requests, and there is no token.
@@ -119,7 +119,7 @@ impl Session {
         &self,
         endpoint: &str,
         leader_required: bool,
-        patience: Patience,
+        patience: ChannelTimeouts,
     ) -> Result<Connection, etcd_client::Error> {
         let channel = WithToken {
             channel: ToEndpoint::new(endpoint, self.tls.clone(), patience)?,
@@ -164,16 +164,16 @@ impl Session {
     }
 
     pub fn forget(&self) {
-        *self.token.held() = Held::default();
+        *self.token.held() = TokenState::default();
     }
 
     /// Gets a new token, or keeps the old one on failure. A certificate needs none, and logs in
     /// with the next request.
-    pub async fn log_in(&self, connection: &Connection) -> Result<Login, Status> {
+    pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
         let Some(credentials) = &self.credentials else {
             if self.is_somebody() {
                 self.forget();
-                return Ok(Login::Done);
+                return Ok(LoginOutcome::Done);
             }
             return Err(Status::unauthenticated("no user is configured"));
         };
@@ -194,12 +194,12 @@ impl Session {
             Ok(answer) => answer,
             Err(status) if is_auth_off(&status) => {
                 self.forget();
-                return Ok(Login::AuthIsOff);
+                return Ok(LoginOutcome::AuthIsOff);
             }
             Err(status) => return Err(status),
         };
-        *self.token.held() = Held::of(&answer.token)?;
-        Ok(Login::Done)
+        *self.token.held() = TokenState::of(&answer.token)?;
+        Ok(LoginOutcome::Done)
     }
 }
 
@@ -264,17 +264,17 @@ impl std::fmt::Debug for Connection {
 }
 
 #[derive(Clone, Default)]
-struct Token(Arc<Mutex<Held>>);
+struct Token(Arc<Mutex<TokenState>>);
 
 #[derive(Default)]
-struct Held {
+struct TokenState {
     text: Option<HeaderValue>,
     is_renewed_by_use: bool,
     fresh_at: Option<Instant>,
     is_refused: bool,
 }
 
-impl Held {
+impl TokenState {
     fn of(token: &str) -> Result<Self, Status> {
         let mut text =
             HeaderValue::from_str(token).map_err(|_| Status::internal("the token is no text"))?;
@@ -290,7 +290,7 @@ impl Held {
 }
 
 impl Token {
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, TokenState> {
         // Holders only assign fields, so poisoning is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -347,7 +347,7 @@ mod tests {
             password: Secret::new("p"),
         };
         let session = Session::new(Some(credentials));
-        *session.token.held() = Held::of(token).unwrap();
+        *session.token.held() = TokenState::of(token).unwrap();
         session
     }
 

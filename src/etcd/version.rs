@@ -103,7 +103,7 @@ mod tests {
             assert!(preview.is_preview());
             assert!(preview < Version::new(3, 7, 0) && preview > Version::new(3, 6, 99));
             assert_eq!(preview.line(), (3, 7));
-            // What we claim to be must be readable to every member.
+            // Every member must be able to parse the version we claim.
             assert_eq!(preview.to_string(), "3.7.0");
         }
         assert!(!Version::new(3, 7, 0).is_preview());

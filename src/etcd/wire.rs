@@ -13,7 +13,7 @@ pub(crate) enum Wire<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum WireFlaw {
     #[error("the bytes end inside a field")]
     Truncated,
     #[error("a number has more than 64 bits")]
@@ -27,24 +27,24 @@ pub enum Flaw {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fields<'a> {
+pub(crate) struct WireFields<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Fields<'a> {
+impl<'a> WireFields<'a> {
     pub(crate) fn of(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The next field's number and value; None at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, Flaw> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, Wire<'a>)>, WireFlaw> {
         if self.rest.is_empty() {
             return Ok(None);
         }
         let tag = self.varint()?;
         let number = tag >> 3;
         if !(1..1 << 29).contains(&number) {
-            return Err(Flaw::Number(number));
+            return Err(WireFlaw::Number(number));
         }
         let wire = match tag & 7 {
             0 => Wire::Varint(self.varint()?),
@@ -54,13 +54,13 @@ impl<'a> Fields<'a> {
                 Wire::Delimited(self.take(length)?)
             }
             5 => self.take(4).map(|_| Wire::Fixed)?,
-            other => return Err(Flaw::WireType(number, other)),
+            other => return Err(WireFlaw::WireType(number, other)),
         };
         Ok(Some((number, wire)))
     }
 
     /// Reads `bytes` as packed numbers.
-    pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), Flaw> {
+    pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), WireFlaw> {
         let mut numbers = Self { rest: bytes };
         while !numbers.rest.is_empty() {
             numbers.varint()?;
@@ -72,26 +72,29 @@ impl<'a> Fields<'a> {
         self.rest.len()
     }
 
-    fn varint(&mut self) -> Result<u64, Flaw> {
+    fn varint(&mut self) -> Result<u64, WireFlaw> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
-            let (&byte, rest) = self.rest.split_first().ok_or(Flaw::Truncated)?;
+            let (&byte, rest) = self.rest.split_first().ok_or(WireFlaw::Truncated)?;
             self.rest = rest;
             let bits = u64::from(byte & 0x7f);
             if shift == 63 && bits > 1 {
-                return Err(Flaw::Overlong);
+                return Err(WireFlaw::Overlong);
             }
             number |= bits << shift;
             if byte < 0x80 {
                 return Ok(number);
             }
         }
-        Err(Flaw::Overlong)
+        Err(WireFlaw::Overlong)
     }
 
-    fn take(&mut self, length: u64) -> Result<&'a [u8], Flaw> {
-        let length = usize::try_from(length).map_err(|_| Flaw::Truncated)?;
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(Flaw::Truncated)?;
+    fn take(&mut self, length: u64) -> Result<&'a [u8], WireFlaw> {
+        let length = usize::try_from(length).map_err(|_| WireFlaw::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or(WireFlaw::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -101,9 +104,9 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    fn fields(bytes: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, Flaw> {
+    fn fields(bytes: &[u8]) -> Result<Vec<(u64, Wire<'_>)>, WireFlaw> {
         let mut all = Vec::new();
-        let mut fields = Fields::of(bytes);
+        let mut fields = WireFields::of(bytes);
         while let Some(field) = fields.next()? {
             all.push(field);
         }
@@ -131,21 +134,24 @@ mod tests {
 
     #[test]
     fn what_is_no_field_is_named() {
-        assert_eq!(fields(&[0x08]), Err(Flaw::Truncated));
-        assert_eq!(fields(&[0x08, 0x80]), Err(Flaw::Truncated));
-        assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(Flaw::Truncated));
-        assert_eq!(fields(&[0x0d, 1, 2, 3]), Err(Flaw::Truncated));
-        assert_eq!(fields(&[0x09, 1, 2, 3, 4, 5, 6, 7]), Err(Flaw::Truncated));
+        assert_eq!(fields(&[0x08]), Err(WireFlaw::Truncated));
+        assert_eq!(fields(&[0x08, 0x80]), Err(WireFlaw::Truncated));
+        assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(WireFlaw::Truncated));
+        assert_eq!(fields(&[0x0d, 1, 2, 3]), Err(WireFlaw::Truncated));
+        assert_eq!(
+            fields(&[0x09, 1, 2, 3, 4, 5, 6, 7]),
+            Err(WireFlaw::Truncated)
+        );
         for group in [3, 4, 6, 7] {
             assert_eq!(
                 fields(&[0x08 | group]),
-                Err(Flaw::WireType(1, group.into()))
+                Err(WireFlaw::WireType(1, group.into()))
             );
         }
-        assert_eq!(fields(&[0x00, 0x00]), Err(Flaw::Number(0)));
+        assert_eq!(fields(&[0x00, 0x00]), Err(WireFlaw::Number(0)));
         let endless = [&[0x08], [0xff; 10].as_slice()].concat();
-        assert_eq!(fields(&endless), Err(Flaw::Overlong));
+        assert_eq!(fields(&endless), Err(WireFlaw::Overlong));
         let wide = [&[0x08], [0xff; 9].as_slice(), &[0x02]].concat();
-        assert_eq!(fields(&wide), Err(Flaw::Overlong));
+        assert_eq!(fields(&wide), Err(WireFlaw::Overlong));
     }
 }

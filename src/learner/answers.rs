@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::patience::{self, Wait};
-use super::task::{Learner, State};
+use super::patience::{self, LeaderWait};
+use super::task::{Learner, LearnerState};
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::Received;
@@ -23,7 +23,7 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 impl Learner {
     pub(super) fn answer(&mut self, now: Instant) {
-        let State::Following(buffer) = &mut self.state else {
+        let LearnerState::Following(buffer) = &mut self.state else {
             return;
         };
         let answers: Vec<_> = std::iter::from_fn(|| buffer.node.poll_message()).collect();
@@ -76,7 +76,7 @@ impl Learner {
     /// Answers a covered snapshot once it is durable. Before that, the leader would continue from
     /// the durable index, which its log no longer holds, and send the snapshot again.
     pub(super) fn answer_covered(&mut self) {
-        let State::Following(buffer) = &self.state else {
+        let LearnerState::Following(buffer) = &self.state else {
             return;
         };
         let durable = buffer.node.durable();
@@ -100,12 +100,12 @@ impl Learner {
             return;
         }
         let keeps_up = match &mut self.state {
-            State::Following(buffer) => {
+            LearnerState::Following(buffer) => {
                 buffer.node.acknowledge_at_once();
                 let dropped = buffer.counts().dropped;
                 dropped <= *self.dropped_before.get_or_insert(dropped)
             }
-            State::Waiting(_) | State::Installing(_) => false,
+            LearnerState::Waiting(_) | LearnerState::Installing(_) => false,
         };
         if !keeps_up && !self.is_given_up {
             self.is_given_up = true;
@@ -124,7 +124,7 @@ impl Learner {
         let stuck = self.stuck_since.map(|since| now - since);
         let bytes_per_second = self.bytes_per_second(now);
         for snapshot in self.waits() {
-            let wait = Wait {
+            let wait = LeaderWait {
                 lasted: now.saturating_duration_since(snapshot.began()),
                 database_bytes: snapshot.database.bytes(),
                 // A leader that is answered would send it again at once.
@@ -145,8 +145,8 @@ impl Learner {
     /// Snapshots whose leaders wait for an answer.
     fn waits(&self) -> impl Iterator<Item = &Received> {
         let installing = match &self.state {
-            State::Installing(installing) => [&installing.snapshot, &installing.newer],
-            State::Following(_) | State::Waiting(_) => [&None, &None],
+            LearnerState::Installing(installing) => [&installing.snapshot, &installing.newer],
+            LearnerState::Following(_) | LearnerState::Waiting(_) => [&None, &None],
         };
         let all = installing.into_iter().chain([&self.covered]).flatten();
         all.filter(|snapshot| snapshot.cancelled().is_none())

@@ -17,7 +17,7 @@ use crate::etcd::pb::raftpb;
 use crate::peer::kind::MessageKind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum ConvertError {
     #[error("a learner does not exchange raft messages of type {0}")]
     MessageType(u32),
     /// etcd writes entries of type 0 and 1 only.
@@ -25,12 +25,12 @@ pub enum Error {
     EntryType { index: u64, entry_type: u32 },
 }
 
-pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, Error> {
+pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, ConvertError> {
     let msg_type = match MessageKind::from_number(message.r#type) {
         Some(MessageKind::App) => eraftpb::MessageType::MsgAppend,
         Some(MessageKind::Heartbeat) => eraftpb::MessageType::MsgHeartbeat,
         Some(MessageKind::Snap) => eraftpb::MessageType::MsgSnapshot,
-        _ => return Err(Error::MessageType(message.r#type)),
+        _ => return Err(ConvertError::MessageType(message.r#type)),
     };
     let entries: Vec<_> = message
         .entries
@@ -79,12 +79,12 @@ pub fn conf_state_to_raft(conf_state: &raftpb::ConfState) -> eraftpb::ConfState 
     }
 }
 
-fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, Error> {
+fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
     let entry_type = match entry.r#type {
         0 => eraftpb::EntryType::EntryNormal,
         1 => eraftpb::EntryType::EntryConfChange,
         entry_type => {
-            return Err(Error::EntryType {
+            return Err(ConvertError::EntryType {
                 index: entry.index,
                 entry_type,
             });
@@ -100,11 +100,11 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, Error> {
 }
 
 /// Copies only the fields that etcd reads: not raft-rs's fields 13 to 16, nor the commit index.
-pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, Error> {
+pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, ConvertError> {
     let r#type = u32::try_from(message.msg_type as i32).unwrap_or(u32::MAX);
     let answers = [MessageKind::AppResp, MessageKind::HeartbeatResp];
     if !answers.map(MessageKind::number).contains(&r#type) {
-        return Err(Error::MessageType(r#type));
+        return Err(ConvertError::MessageType(r#type));
     }
     Ok(raftpb::Message {
         r#type,
@@ -165,7 +165,7 @@ mod tests {
                 r#type,
                 ..raftpb::Message::default()
             };
-            assert_eq!(to_raft(message), Err(Error::MessageType(r#type)));
+            assert_eq!(to_raft(message), Err(ConvertError::MessageType(r#type)));
         }
     }
 
@@ -216,7 +216,7 @@ mod tests {
             (MessageKind::AppResp.number(), 5, 0)
         );
         message.msg_type = eraftpb::MessageType::MsgRequestVote;
-        assert_eq!(from_raft(message), Err(Error::MessageType(5)));
+        assert_eq!(from_raft(message), Err(ConvertError::MessageType(5)));
     }
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
         };
         assert_eq!(
             entry_to_raft(entry),
-            Err(Error::EntryType {
+            Err(ConvertError::EntryType {
                 index: 9,
                 entry_type: 2
             })

@@ -6,7 +6,7 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 
 /// None of these is worth a retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum LearnerError {
     /// We once acknowledged more than we hold now.
     #[error(
         "leader {leader} believes that this learner holds index {believed}, but it holds {last}: the \
@@ -41,9 +41,9 @@ pub enum Error {
     #[error("cannot go on from index {index}, whose members are impossible: {why}")]
     CutMembers { index: RaftIndex, why: &'static str },
     #[error(transparent)]
-    Convert(#[from] convert::Error),
+    Convert(#[from] convert::ConvertError),
     #[error(transparent)]
-    Membership(#[from] membership::Error),
+    Membership(#[from] membership::MembershipError),
     #[error("raft refuses {what}: {why}")]
     Raft { what: String, why: String },
 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb::Message;
-use crate::peer::former::Former;
+use crate::peer::former::MemberHistory;
 use crate::peer::kind::MessageKind;
 
 /// Evidence that the primary has another history.
@@ -71,9 +71,9 @@ pub enum NewHistory {
 pub fn of_members(
     us: MemberId,
     (former, index): (MemberId, RaftIndex),
-    known: Former,
+    known: MemberHistory,
 ) -> Option<NewHistory> {
-    let is_ours = us == former || known != Former::Never;
+    let is_ours = us == former || known != MemberHistory::Never;
     (!is_ours).then_some(NewHistory::NeverOurs { former, index })
 }
 
@@ -85,7 +85,7 @@ const REPLACED_MAX: Duration = Duration::from_secs(100);
 
 /// Doubts about the leaders that are heard.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct HistoryDoubts {
     /// When a leader of a past term was first and last heard.
     lower_term: Option<(Instant, Instant)>,
     is_lower_last: bool,
@@ -93,7 +93,7 @@ pub(super) struct Doubts {
     shorter_log: Option<Instant>,
 }
 
-impl Doubts {
+impl HistoryDoubts {
     /// True if the leader that was heard last may have another history.
     pub(super) fn any(&self) -> bool {
         self.is_lower_last || self.shorter_log.is_some()
@@ -178,16 +178,16 @@ mod tests {
         let (former, us, index) = (MemberId(7), MemberId(8), RaftIndex(5));
         let other = NewHistory::NeverOurs { former, index };
         for (us, known, expected) in [
-            (former, Former::Never, None),
-            (us, Former::Present, None),
-            (us, Former::Removed, None),
-            (us, Former::Never, Some(other)),
+            (former, MemberHistory::Never, None),
+            (us, MemberHistory::Present, None),
+            (us, MemberHistory::Removed, None),
+            (us, MemberHistory::Never, Some(other)),
         ] {
             assert_eq!(of_members(us, (former, index), known), expected);
         }
     }
 
-    /// What came up to index 100 in term 5 was applied; each row is heard twice a second.
+    /// Entries up to index 100 of term 5 are applied; each row is heard twice a second.
     #[test]
     fn a_doubt_counts_if_it_lasts() {
         use MessageKind::{App, Heartbeat};
@@ -223,7 +223,7 @@ mod tests {
                 Some((100, lower)),
             ),
         ] {
-            let mut doubts = Doubts::default();
+            let mut doubts = HistoryDoubts::default();
             let end = (0..400).find_map(|half| {
                 let now = start + Duration::from_millis(500) * half;
                 let mut heard = heard.iter();
@@ -240,7 +240,7 @@ mod tests {
         let (start, ours) = (Instant::now(), (RaftIndex(100), Term(5)));
         let beat = message(MessageKind::Heartbeat, 4, (0, 0));
         for (has_one_voter, ends) in [(false, false), (true, true)] {
-            let mut doubts = Doubts::default();
+            let mut doubts = HistoryDoubts::default();
             assert_eq!(doubts.note(start, ours, has_one_voter, &beat), Ok(()));
             let end = doubts.note(start + LATE_MAX, ours, has_one_voter, &beat);
             assert_eq!(end.is_err(), ends);

@@ -26,15 +26,15 @@ pub struct Cut {
 /// Entries leave it when they are delivered; raft-rs never asks a follower for them again. Their
 /// terms stay, so that a leader's history can be compared with ours at any index.
 #[derive(Debug)]
-pub(crate) struct Log {
+pub(crate) struct MemoryLog {
     members: ConfState,
     cut: RaftIndex,
     hard_state: HardState,
-    terms: Terms,
+    terms: TermRuns,
     entries: VecDeque<Entry>,
 }
 
-impl Log {
+impl MemoryLog {
     pub(crate) fn new(cut: Cut) -> Self {
         let hard_state = HardState {
             term: cut.term.0,
@@ -45,7 +45,7 @@ impl Log {
             members: cut.members,
             cut: cut.index,
             hard_state,
-            terms: Terms::new(cut.index, cut.term),
+            terms: TermRuns::new(cut.index, cut.term),
             entries: VecDeque::new(),
         }
     }
@@ -84,7 +84,7 @@ impl Log {
     }
 }
 
-impl Storage for Log {
+impl Storage for MemoryLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState::new(
             self.hard_state.clone(),
@@ -141,13 +141,13 @@ impl Storage for Log {
 
 /// Terms of all indexes from the point where the log was cut. Costs 16 bytes per change of leader.
 #[derive(Debug)]
-struct Terms {
+struct TermRuns {
     /// First index of each run of equal terms, ascending; the first run begins at the cut.
     runs: Vec<(RaftIndex, Term)>,
     last: RaftIndex,
 }
 
-impl Terms {
+impl TermRuns {
     /// A log that is cut at `index`, whose term is known, and holds nothing after it.
     fn new(index: RaftIndex, term: Term) -> Self {
         Self {
@@ -179,7 +179,7 @@ impl Terms {
 mod tests {
     use super::*;
 
-    fn terms_of(terms: &Terms, indexes: std::ops::RangeInclusive<u64>) -> Vec<Option<u64>> {
+    fn terms_of(terms: &TermRuns, indexes: std::ops::RangeInclusive<u64>) -> Vec<Option<u64>> {
         indexes
             .map(|index| terms.at(RaftIndex(index)).map(|term| term.0))
             .collect()
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn runs_are_found_and_overwritten() {
-        let mut terms = Terms::new(RaftIndex(4), Term(2));
+        let mut terms = TermRuns::new(RaftIndex(4), Term(2));
         for (index, term) in [(5, 2), (6, 2), (7, 3), (8, 3)] {
             terms.put(RaftIndex(index), Term(term));
         }

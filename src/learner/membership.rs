@@ -35,7 +35,7 @@ pub enum MemberChange {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum MembershipError {
     #[error("conf change at index {index} has the unknown type {kind}")]
     Kind { index: RaftIndex, kind: u32 },
     /// The member inside is not the JSON that etcd writes.
@@ -115,7 +115,7 @@ impl Membership {
         &mut self,
         index: RaftIndex,
         change: &raftpb::ConfChange,
-    ) -> Result<MemberChange, Error> {
+    ) -> Result<MemberChange, MembershipError> {
         let id = MemberId(change.node_id);
         match change.r#type {
             0 => {
@@ -132,7 +132,7 @@ impl Membership {
                 is_learner: true,
                 ..parse(index, change)?.member
             })),
-            kind => Err(Error::Kind { index, kind }),
+            kind => Err(MembershipError::Kind { index, kind }),
         }
     }
 
@@ -262,12 +262,15 @@ pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
 }
 
 /// Decodes the data of a conf change entry.
-pub fn conf_change(index: RaftIndex, data: bytes::Bytes) -> Result<raftpb::ConfChange, Error> {
-    prost::Message::decode(data).map_err(|_| Error::Bytes { index })
+pub fn conf_change(
+    index: RaftIndex,
+    data: bytes::Bytes,
+) -> Result<raftpb::ConfChange, MembershipError> {
+    prost::Message::decode(data).map_err(|_| MembershipError::Bytes { index })
 }
 
-fn parse(index: RaftIndex, change: &raftpb::ConfChange) -> Result<Context, Error> {
-    serde_json::from_slice(&change.context).map_err(|_| Error::Context { index })
+fn parse(index: RaftIndex, change: &raftpb::ConfChange) -> Result<Context, MembershipError> {
+    serde_json::from_slice(&change.context).map_err(|_| MembershipError::Context { index })
 }
 
 #[cfg(test)]
@@ -389,7 +392,7 @@ mod tests {
         assert_eq!(of.members.len(), 1);
     }
 
-    /// What `etcdctl member add --learner` leaves in the log when there is a learner.
+    /// The entry that `etcdctl member add --learner` leaves in the log when there is a learner.
     #[test]
     fn a_second_learner_counts_only_once_it_is_promoted() {
         let us = member(7, "http://us", true);
@@ -484,11 +487,11 @@ mod tests {
         let index = RaftIndex(9);
         assert_eq!(
             of.apply(index, &change(4, 1, "{}")),
-            Err(Error::Kind { index, kind: 4 })
+            Err(MembershipError::Kind { index, kind: 4 })
         );
         assert_eq!(
             of.apply(index, &change(0, 1, "no")),
-            Err(Error::Context { index })
+            Err(MembershipError::Context { index })
         );
     }
 }

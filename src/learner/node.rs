@@ -10,9 +10,9 @@ use raft::{Config, RawNode};
 
 use super::ack::{Ack, AckGate};
 use super::convert;
-use super::error::Error;
+use super::error::LearnerError;
 use super::history::NewHistory;
-use super::log::{Cut, Log};
+use super::log::{Cut, MemoryLog};
 use super::membership::{self, MemberChange, Membership};
 use super::overlap::Overlap;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
@@ -44,7 +44,7 @@ pub enum Event {
 
 pub struct Node {
     us: MemberId,
-    raw: RawNode<Log>,
+    raw: RawNode<MemoryLog>,
     gate: AckGate,
     membership: Membership,
     overlap: Overlap,
@@ -74,7 +74,7 @@ impl Node {
         us: MemberId,
         cut: Cut,
         members: impl IntoIterator<Item = Member>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, LearnerError> {
         let config = Config {
             id: us.0,
             election_tick: 10,
@@ -89,11 +89,11 @@ impl Node {
             && let Err(why) = membership::check(&cut.members)
         {
             let index = cut.index;
-            return Err(Error::CutMembers { index, why });
+            return Err(LearnerError::CutMembers { index, why });
         }
         let membership = Membership::new(members, &cut.members);
         let overlap = Overlap::new(cut.index, cut.fingerprint);
-        let raw = RawNode::new(&config, Log::new(cut), &super::logger::logger())
+        let raw = RawNode::new(&config, MemoryLog::new(cut), &super::logger::logger())
             .map_err(|error| raft_error("its configuration", &error))?;
         Ok(Self {
             us,
@@ -164,7 +164,7 @@ impl Node {
 
     /// Takes a well-formed append or a heartbeat; false if it was ignored as stale. After an error
     /// nothing may be sent to the primary.
-    pub fn handle_message(&mut self, mut message: raftpb::Message) -> Result<bool, Error> {
+    pub fn handle_message(&mut self, mut message: raftpb::Message) -> Result<bool, LearnerError> {
         if message.term < self.raw.raft.term {
             return Ok(false);
         }
@@ -188,7 +188,7 @@ impl Node {
     ///
     /// After the installation, a node cut at the snapshot's index takes the same message again,
     /// which acknowledges it. After an error nothing may be sent to the primary.
-    pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, Error> {
+    pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, LearnerError> {
         if message.term < self.raw.raft.term {
             return Ok(Offered::Stale);
         }
@@ -206,7 +206,7 @@ impl Node {
         Ok(Offered::Covered)
     }
 
-    fn step(&mut self, message: raftpb::Message) -> Result<(), Error> {
+    fn step(&mut self, message: raftpb::Message) -> Result<(), LearnerError> {
         let (from, term) = (MemberId(message.from), Term(message.term));
         let raft_message = convert::to_raft(message)?;
         self.raw
@@ -246,18 +246,18 @@ impl Node {
         self.events.pop_front()
     }
 
-    fn log(&self) -> &Log {
+    fn log(&self) -> &MemoryLog {
         self.raw.store()
     }
 
     /// A heartbeat's commit index never exceeds the leader's match index for us. If it is beyond
     /// our log, we have lost acknowledged entries.
-    fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), Error> {
+    fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
         let (believed, last) = (RaftIndex(message.commit), self.last_index());
         if believed <= last {
             return Ok(());
         }
-        Err(Error::LeaderBelievesMore {
+        Err(LearnerError::LeaderBelievesMore {
             leader: MemberId(message.from),
             believed,
             last,
@@ -265,7 +265,7 @@ impl Node {
     }
 
     /// Entries committed here must be the same in every leader's log.
-    fn check_history(&self, message: &raftpb::Message) -> Result<(), Error> {
+    fn check_history(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
         let preceding = (RaftIndex(message.index), Term(message.log_term));
         let entries = message
             .entries
@@ -278,7 +278,7 @@ impl Node {
             }
             if let Some(ours) = self.log().term_at(index).filter(|ours| *ours != theirs) {
                 let leader = MemberId(message.from);
-                return Err(Error::from(NewHistory::OtherTerm {
+                return Err(LearnerError::from(NewHistory::OtherTerm {
                     leader,
                     index,
                     theirs,
@@ -297,7 +297,7 @@ impl Node {
         leader: MemberId,
         index: RaftIndex,
         theirs: Term,
-    ) -> Result<(), Error> {
+    ) -> Result<(), LearnerError> {
         let at = index.min(self.committed());
         let conflict = self.log().term_at(at).filter(|ours| {
             let is_same_entry = at == index;
@@ -305,7 +305,7 @@ impl Node {
         });
         match conflict {
             None => Ok(()),
-            Some(ours) => Err(Error::from(NewHistory::OtherTerm {
+            Some(ours) => Err(LearnerError::from(NewHistory::OtherTerm {
                 leader,
                 index: at,
                 theirs,
@@ -315,7 +315,7 @@ impl Node {
     }
 
     /// In the order that raft-rs requires: append entries, send messages, apply committed entries.
-    fn drain_ready(&mut self) -> Result<(), Error> {
+    fn drain_ready(&mut self) -> Result<(), LearnerError> {
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
             self.raw.mut_store().append(ready.take_entries());
@@ -340,7 +340,7 @@ impl Node {
 
     /// raft acknowledges its whole log, which may be longer than that of a leader restored from old
     /// files, so the index is capped at the end of the append.
-    fn answer(&mut self, message: eraftpb::Message) -> Result<(), Error> {
+    fn answer(&mut self, message: eraftpb::Message) -> Result<(), LearnerError> {
         let message = convert::from_raft(message)?;
         if message.r#type == MessageKind::AppResp.number() && !message.reject {
             let to = MemberId(message.to);
@@ -364,7 +364,7 @@ impl Node {
         }
     }
 
-    fn commit(&mut self, entry: eraftpb::Entry) -> Result<(), Error> {
+    fn commit(&mut self, entry: eraftpb::Entry) -> Result<(), LearnerError> {
         let index = RaftIndex(entry.index);
         let is_conf_change = entry.entry_type == eraftpb::EntryType::EntryConfChange;
         self.overlap.note(index, &entry.data);
@@ -389,7 +389,7 @@ impl Node {
         &mut self,
         index: RaftIndex,
         entry: &eraftpb::Entry,
-    ) -> Result<Option<ConfState>, Error> {
+    ) -> Result<Option<ConfState>, LearnerError> {
         let change = membership::conf_change(index, entry.data.clone())?;
         let effect = self.membership.apply(index, &change)?;
         let members = match effect.for_raft() {
@@ -407,14 +407,14 @@ impl Node {
 
 /// Can a node be cut at this snapshot? [`Node::handle_snapshot`] asks by itself; without a node it
 /// must be asked before the snapshot is installed.
-pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), Error> {
+pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), LearnerError> {
     let Cut { index, members, .. } = cut_at(message);
     let leader = MemberId(message.from);
     if let Err(why) = membership::check(&members) {
-        return Err(Error::SnapshotMembers { leader, index, why });
+        return Err(LearnerError::SnapshotMembers { leader, index, why });
     }
     if !members.voters.contains(&us.0) && !members.learners.contains(&us.0) {
-        return Err(Error::SnapshotWithoutUs { leader, index });
+        return Err(LearnerError::SnapshotWithoutUs { leader, index });
     }
     Ok(())
 }
@@ -430,8 +430,8 @@ pub(super) fn cut_at(message: &raftpb::Message) -> Cut {
     }
 }
 
-fn raft_error(what: &str, error: &raft::Error) -> Error {
-    Error::Raft {
+fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
+    LearnerError::Raft {
         what: what.to_owned(),
         why: error.to_string(),
     }

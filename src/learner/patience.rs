@@ -20,7 +20,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// A leader's wait so far.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wait {
+pub(super) struct LeaderWait {
     pub(super) lasted: Duration,
     pub(super) database_bytes: u64,
     /// Its heartbeats are answered meanwhile, unless the standby is stuck.
@@ -28,7 +28,11 @@ pub(super) struct Wait {
 }
 
 /// Why the wait must end now, if it must. `stuck`: for how long the standby has taken nothing.
-pub(super) fn end(wait: Wait, stuck: Option<Duration>, bytes_per_second: u64) -> Option<Cancelled> {
+pub(super) fn end(
+    wait: LeaderWait,
+    stuck: Option<Duration>,
+    bytes_per_second: u64,
+) -> Option<Cancelled> {
     if stuck.is_some_and(|stuck| stuck >= STUCK_MAX) {
         return Some(Cancelled::StandbyStuck);
     }
@@ -43,8 +47,8 @@ pub(super) fn end(wait: Wait, stuck: Option<Duration>, bytes_per_second: u64) ->
 mod tests {
     use super::*;
 
-    fn wait(seconds: u64, database_bytes: u64) -> Wait {
-        Wait {
+    fn wait(seconds: u64, database_bytes: u64) -> LeaderWait {
+        LeaderWait {
             lasted: Duration::from_secs(seconds),
             database_bytes,
             is_answered: false,
@@ -74,7 +78,7 @@ mod tests {
             let end = end(wait(seconds, database), None, rate);
             assert_eq!(end, ends.then_some(Cancelled::TooLong), "{seconds} {rate}");
         }
-        let answered = Wait {
+        let answered = LeaderWait {
             is_answered: true,
             ..wait(10_000, 0)
         };

@@ -15,10 +15,10 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use super::error::Error;
-use super::history::Doubts;
+use super::error::LearnerError;
+use super::history::HistoryDoubts;
 use super::node::{Node, Offered};
-use super::reorder::{Reorder, Step, cost_bytes, entry_cost_bytes};
+use super::reorder::{Reorder, ReorderStep, cost_bytes, entry_cost_bytes};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::kind::MessageKind;
@@ -33,13 +33,13 @@ pub struct ReceiveBuffer {
     undurable: Undurable,
     /// A reject that waits until all committed entries are durable.
     probe: Option<Message>,
-    counts: Counts,
-    doubts: Doubts,
+    counts: DiscardCounts,
+    doubts: HistoryDoubts,
 }
 
 /// Messages that did not reach the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DiscardCounts {
     /// Messages of a past term.
     pub stale: u64,
     /// Messages that contradict themselves.
@@ -62,8 +62,8 @@ impl ReceiveBuffer {
             limit_bytes,
             undurable,
             probe: None,
-            counts: Counts::default(),
-            doubts: Doubts::default(),
+            counts: DiscardCounts::default(),
+            doubts: HistoryDoubts::default(),
         }
     }
 
@@ -80,15 +80,15 @@ impl ReceiveBuffer {
     }
 
     #[must_use]
-    pub fn counts(&self) -> Counts {
-        Counts {
+    pub fn counts(&self) -> DiscardCounts {
+        DiscardCounts {
             dropped: self.counts.dropped + self.reorder.dropped_count(),
             ..self.counts
         }
     }
 
     /// Takes an append or a heartbeat. After an error nothing may be sent to the primary.
-    pub fn handle_message(&mut self, now: Instant, message: Message) -> Result<(), Error> {
+    pub fn handle_message(&mut self, now: Instant, message: Message) -> Result<(), LearnerError> {
         if !is_sound(&message) {
             self.counts.malformed += 1;
             return Ok(());
@@ -109,13 +109,13 @@ impl ReceiveBuffer {
         self.drain(now)
     }
 
-    pub fn handle_snapshot(&mut self, message: Message) -> Result<Offered, Error> {
+    pub fn handle_snapshot(&mut self, message: Message) -> Result<Offered, LearnerError> {
         self.reorder.observe_term(message.term);
         self.node.handle_snapshot(message)
     }
 
     /// The standby holds everything up to `index`.
-    pub fn handle_durable(&mut self, now: Instant, index: RaftIndex) -> Result<(), Error> {
+    pub fn handle_durable(&mut self, now: Instant, index: RaftIndex) -> Result<(), LearnerError> {
         self.node.handle_durable(index);
         self.undurable.release(index);
         self.reorder
@@ -123,7 +123,7 @@ impl ReceiveBuffer {
         self.drain(now)
     }
 
-    pub fn handle_timeout(&mut self, now: Instant) -> Result<(), Error> {
+    pub fn handle_timeout(&mut self, now: Instant) -> Result<(), LearnerError> {
         self.drain(now)
     }
 
@@ -139,11 +139,11 @@ impl ReceiveBuffer {
         self.probe.is_some()
     }
 
-    fn drain(&mut self, now: Instant) -> Result<(), Error> {
+    fn drain(&mut self, now: Instant) -> Result<(), LearnerError> {
         while let Some(step) = self.reorder.poll(now, self.node.last_index().0) {
             match step {
-                Step::Deliver(message) => self.step(now, message)?,
-                Step::Probe(probe) => self.probe = Some(probe),
+                ReorderStep::Deliver(message) => self.step(now, message)?,
+                ReorderStep::Probe(probe) => self.probe = Some(probe),
             }
         }
         // Do not wait for uncommitted entries: if the message that commits them was lost, only the
@@ -160,7 +160,7 @@ impl ReceiveBuffer {
         Ok(())
     }
 
-    fn step(&mut self, now: Instant, mut message: Message) -> Result<(), Error> {
+    fn step(&mut self, now: Instant, mut message: Message) -> Result<(), LearnerError> {
         if !message.entries.is_empty() && !self.make_room(now, &message) {
             let committed = self.node.committed();
             if self.node.durable() < committed || message.commit <= committed.0 {

@@ -8,10 +8,10 @@
 //! ```text
 //! offer --index <= last--> back to the caller, to be stepped at once
 //!   |
-//!   +--index > last--> held, by index --gap filled--> Step::Deliver, lowest first
+//!   +--index > last--> held, by index --gap filled--> Deliver, lowest first
 //!                        |  |
-//!                        |  +--quiet for a while--> Step::Probe: a reject must tell the leader
-//!                        +--too many bytes: the highest goes, and is named by a Step::Probe
+//!                        |  +--quiet for a while--> Probe: a reject must tell the leader
+//!                        +--too many bytes: the highest goes, and is named by a Probe
 //!                           once the rest is drained
 //! ```
 //!
@@ -34,7 +34,7 @@ const QUIET_MAX: Duration = Duration::from_secs(4);
 const REPEAT_FACTOR: u32 = 5;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Step {
+pub(super) enum ReorderStep {
     /// Step this message: it continues our log.
     Deliver(Message),
     /// Step this empty append: it is beyond our log, so raft rejects it and the leader resends.
@@ -132,7 +132,7 @@ impl Reorder {
     }
 
     /// Call until it returns None, passing the last index after each step.
-    pub(super) fn poll(&mut self, now: Instant, last_index: u64) -> Option<Step> {
+    pub(super) fn poll(&mut self, now: Instant, last_index: u64) -> Option<ReorderStep> {
         self.note_last_index(now, last_index);
         if let Some(entry) = self.held.first_entry()
             && *entry.key() <= last_index
@@ -140,7 +140,7 @@ impl Reorder {
             let message = entry.remove();
             self.held_bytes -= cost_bytes(&message);
             self.drained(now);
-            return Some(Step::Deliver(message));
+            return Some(ReorderStep::Deliver(message));
         }
         self.dropped.take_if(|dropped| dropped.index <= last_index);
         if self.held.is_empty() && self.dropped.is_none() {
@@ -243,13 +243,13 @@ impl Reorder {
         }
     }
 
-    fn probe(&mut self, now: Instant) -> Option<Step> {
+    fn probe(&mut self, now: Instant) -> Option<ReorderStep> {
         self.deadline = Some(now + self.quiet_time() * REPEAT_FACTOR);
         if let Some((_, lowest)) = self.held.first_key_value() {
-            return Some(Step::Probe(probe_for(lowest)));
+            return Some(ReorderStep::Probe(probe_for(lowest)));
         }
         self.deadline = None;
-        self.dropped.take().map(Step::Probe)
+        self.dropped.take().map(ReorderStep::Probe)
     }
 }
 

@@ -31,12 +31,12 @@ fn drain(buffer: &mut Reorder, now: Instant, mut last: u64) -> (Vec<(u64, usize)
     let mut delivered = Vec::new();
     while let Some(step) = buffer.poll(now, last) {
         match step {
-            Step::Deliver(message) => {
+            ReorderStep::Deliver(message) => {
                 assert!(message.index <= last, "{} is beyond {last}", message.index);
                 delivered.push((message.index, message.entries.len()));
                 last = message.entries.last().map_or(last, |e| e.index.max(last));
             }
-            Step::Probe(probe) => panic!("probe at {}", probe.index),
+            ReorderStep::Probe(probe) => panic!("probe at {}", probe.index),
         }
     }
     (delivered, last)
@@ -112,7 +112,7 @@ fn entries_win_over_an_empty_message_of_the_same_index() {
         for message in order {
             assert_eq!(buffer.offer(now, message, 10), None);
         }
-        let Some(Step::Deliver(message)) = buffer.poll(now, 20) else {
+        let Some(ReorderStep::Deliver(message)) = buffer.poll(now, 20) else {
             panic!("nothing is delivered");
         };
         assert_eq!((message.entries.len(), message.commit), (3, 19));
@@ -128,7 +128,10 @@ fn a_gap_that_nothing_fills_is_probed_and_nothing_is_lost() {
     assert_eq!(buffer.poll_timeout(), Some(start + QUIET));
     assert_eq!(buffer.poll(start + QUIET - MS, 0), None);
     let probe = append(50, 0, 0);
-    assert_eq!(buffer.poll(start + QUIET, 0), Some(Step::Probe(probe)));
+    assert_eq!(
+        buffer.poll(start + QUIET, 0),
+        Some(ReorderStep::Probe(probe))
+    );
     assert_eq!(buffer.poll(start + QUIET, 0), None);
     // The leader sends what is missing; what was held is of use still.
     let filler = append(0, 50, 10);
@@ -145,7 +148,7 @@ fn a_probe_that_changes_nothing_is_repeated_but_rarely() {
     let mut probes = 0;
     for ms in 0..3000 {
         while let Some(step) = buffer.poll(start + ms * MS, 0) {
-            assert!(matches!(step, Step::Probe(_)));
+            assert!(matches!(step, ReorderStep::Probe(_)));
             probes += 1;
         }
     }
@@ -199,7 +202,10 @@ fn a_gap_that_is_being_filled_is_not_quiet() {
         assert!(buffer.offer(now, append(index, 1, 10), index).is_some());
         now += QUIET - MS;
     }
-    assert!(matches!(buffer.poll(now, 100), Some(Step::Deliver(_))));
+    assert!(matches!(
+        buffer.poll(now, 100),
+        Some(ReorderStep::Deliver(_))
+    ));
 }
 
 #[test]
@@ -212,10 +218,13 @@ fn beyond_the_limit_the_highest_goes_and_is_told_once_drained() {
     }
     assert_eq!((buffer.held.len(), buffer.dropped_count()), (2, 3));
     assert!(buffer.offer(now, append(15, 5, 150), 15).is_some());
-    assert!(matches!(buffer.poll(now, 20), Some(Step::Deliver(m)) if m.index == 20));
-    assert!(matches!(buffer.poll(now, 25), Some(Step::Deliver(m)) if m.index == 25));
+    assert!(matches!(buffer.poll(now, 20), Some(ReorderStep::Deliver(m)) if m.index == 20));
+    assert!(matches!(buffer.poll(now, 25), Some(ReorderStep::Deliver(m)) if m.index == 25));
     // The last entry that was given up.
-    assert_eq!(buffer.poll(now, 30), Some(Step::Probe(append(45, 0, 0))));
+    assert_eq!(
+        buffer.poll(now, 30),
+        Some(ReorderStep::Probe(append(45, 0, 0)))
+    );
     assert_eq!(buffer.poll(now + QUIET * 100, 30), None);
     assert_eq!(buffer.poll_timeout(), None);
 }
@@ -263,7 +272,7 @@ fn a_lower_limit_applies_at_once() {
     assert_eq!((buffer.held.len(), buffer.dropped_count()), (1, 2));
     buffer.set_limit(now, 0);
     assert_eq!((buffer.held.len(), buffer.held_bytes()), (0, 0));
-    assert!(matches!(buffer.poll(now + QUIET, 15), Some(Step::Probe(p)) if p.index == 45));
+    assert!(matches!(buffer.poll(now + QUIET, 15), Some(ReorderStep::Probe(p)) if p.index == 45));
 }
 
 /// A leader as etcd has it, as far as one follower is concerned, with the bursts of 3.7.
@@ -387,7 +396,9 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
                 }
             }
             match buffer.poll(now, last) {
-                Some(Step::Deliver(message) | Step::Probe(message)) => steps.push(message),
+                Some(ReorderStep::Deliver(message) | ReorderStep::Probe(message)) => {
+                    steps.push(message)
+                }
                 None => break,
             }
         }
@@ -454,11 +465,11 @@ proptest! {
             }
             while let Some(step) = buffer.poll(now, last) {
                 match step {
-                    Step::Deliver(message) => {
+                    ReorderStep::Deliver(message) => {
                         prop_assert!(message.index <= last);
                         last = last.max(message.index + message.entries.len() as u64);
                     }
-                    Step::Probe(message) => prop_assert!(message.index > last),
+                    ReorderStep::Probe(message) => prop_assert!(message.index > last),
                 }
             }
             let held: usize = buffer.held.values().map(cost_bytes).sum();

@@ -7,14 +7,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::delivery::{Delivery, Installed};
-use super::error::Error;
+use super::error::LearnerError;
 use super::lag::LagClock;
 use super::log::Cut;
 use super::membership::MemberChange;
 use super::node::{Event, Node, Offered, check_snapshot, cut_at};
 use super::receive::ReceiveBuffer;
 use super::unheard::Unheard;
-use super::view::View;
+use super::view::LearnerView;
 use super::waiting::{Reaction, Waiting};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::Message;
@@ -27,7 +27,7 @@ pub struct Learner {
     receive_bytes_max: usize,
     pub(super) transport: Transport,
     pub(super) channels: Channels,
-    pub(super) state: State,
+    pub(super) state: LearnerState,
     lag: LagClock,
     /// The primary's commit index when we first heard it.
     joined_at: Option<RaftIndex>,
@@ -58,11 +58,11 @@ pub struct Channels {
     pub trouble: watch::Receiver<Option<String>>,
     /// Up to here the standby lacks nothing that shows in a key.
     pub covered: watch::Receiver<RaftIndex>,
-    pub view: watch::Sender<View>,
+    pub view: watch::Sender<LearnerView>,
 }
 
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum LearnerState {
     Following(Box<ReceiveBuffer>),
     Waiting(Waiting),
     Installing(Installing),
@@ -81,7 +81,7 @@ pub(super) struct Installing {
 
 /// Why the learner stopped.
 #[derive(Debug, thiserror::Error)]
-pub enum End {
+pub enum LearnerEnd {
     #[error("stopped")]
     Stopped,
     #[error(
@@ -90,7 +90,7 @@ pub enum End {
     )]
     Removed(String),
     #[error(transparent)]
-    Raft(#[from] Error),
+    Raft(#[from] LearnerError),
     #[error("member {from} sends something that this version does not know: {what}; upgrade")]
     Unknown { from: MemberId, what: String },
     /// Its channels were closed.
@@ -98,7 +98,7 @@ pub enum End {
     Alone,
 }
 
-impl End {
+impl LearnerEnd {
     /// None for a requested stop.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
@@ -130,7 +130,7 @@ impl Learner {
             is_voter: transport.is_voter(),
             transport,
             channels,
-            state: State::Waiting(Waiting::default()),
+            state: LearnerState::Waiting(Waiting::default()),
             lag: LagClock::new(RaftIndex(0)),
             joined_at: None,
             started: Instant::now(),
@@ -145,7 +145,7 @@ impl Learner {
 
     /// Continues from the standby's position. The members' URLs are needed because etcd refuses to
     /// add a member whose URL is in use. The current URLs will do, as they seldom change.
-    pub fn follow(&mut self, from: Cut) -> Result<(), Error> {
+    pub fn follow(&mut self, from: Cut) -> Result<(), LearnerError> {
         let index = from.index;
         let mut members = self.transport.members();
         let group = &from.members;
@@ -158,7 +158,7 @@ impl Learner {
         }
         let node = Node::new(self.us, from, members)?;
         let buffer = ReceiveBuffer::new(node, self.receive_bytes_max);
-        self.state = State::Following(Box::new(buffer));
+        self.state = LearnerState::Following(Box::new(buffer));
         let now = Some(Instant::now());
         let view = &self.channels.view;
         view.send_modify(|view| view.following_since = now);
@@ -171,14 +171,14 @@ impl Learner {
     ///
     /// # Cancel safety
     /// Not cancel safe; use `stop`.
-    pub async fn run(mut self, stop: CancellationToken) -> End {
+    pub async fn run(mut self, stop: CancellationToken) -> LearnerEnd {
         self.publish();
         let end = loop {
             if let Err(end) = self.turn(&stop).await {
                 break end;
             }
         };
-        if !matches!(end, End::Stopped) {
+        if !matches!(end, LearnerEnd::Stopped) {
             // An answer could be a false promise, and a leader that offers a snapshot would offer
             // it again with every heartbeat.
             self.transport.set_muted(true);
@@ -187,7 +187,7 @@ impl Learner {
         end
     }
 
-    async fn turn(&mut self, stop: &CancellationToken) -> Result<(), End> {
+    async fn turn(&mut self, stop: &CancellationToken) -> Result<(), LearnerEnd> {
         let timeout = [self.state.poll_timeout(), self.poll_waits()];
         let timeout = timeout.into_iter().flatten().min();
         let channels = &mut self.channels;
@@ -196,16 +196,16 @@ impl Learner {
             // before an installation belongs to the old log.
             biased;
             changed = channels.durable.changed() => {
-                changed.map_err(|_| End::Alone)?;
+                changed.map_err(|_| LearnerEnd::Alone)?;
                 self.take_durable()?;
             }
-            () = stop.cancelled() => return Err(End::Stopped),
+            () = stop.cancelled() => return Err(LearnerEnd::Stopped),
             installed = self.state.installed() => {
-                installed.map_err(|_| End::Alone)?;
+                installed.map_err(|_| LearnerEnd::Alone)?;
                 self.go_on()?;
             }
             inbound = channels.inbox.recv() => {
-                self.receive(inbound.ok_or(End::Alone)?)?;
+                self.receive(inbound.ok_or(LearnerEnd::Alone)?)?;
                 for _ in 1..MESSAGES_PER_TURN {
                     let Ok(inbound) = self.channels.inbox.try_recv() else { break };
                     self.receive(inbound)?;
@@ -219,15 +219,15 @@ impl Learner {
         let now = Instant::now();
         self.watch_standby(now);
         self.serve_as_voter();
-        if let State::Following(buffer) = &mut self.state {
+        if let LearnerState::Following(buffer) = &mut self.state {
             buffer.handle_timeout(now)?;
         }
         self.yield_all(now)
     }
 
-    fn take_durable(&mut self) -> Result<(), End> {
+    fn take_durable(&mut self) -> Result<(), LearnerEnd> {
         let index = *self.channels.durable.borrow_and_update();
-        if let State::Following(buffer) = &mut self.state
+        if let LearnerState::Following(buffer) = &mut self.state
             && index > buffer.node.durable()
         {
             buffer.handle_durable(Instant::now(), index)?;
@@ -236,41 +236,43 @@ impl Learner {
         Ok(())
     }
 
-    fn receive(&mut self, inbound: Inbound) -> Result<(), End> {
+    fn receive(&mut self, inbound: Inbound) -> Result<(), LearnerEnd> {
         match inbound {
             Inbound::Message(message) => self.receive_message(message),
             Inbound::Snapshot(snapshot) => self.receive_snapshot(snapshot),
-            Inbound::Removed { by } => Err(End::Removed(format!("member {by} says so"))),
+            Inbound::Removed { by } => Err(LearnerEnd::Removed(format!("member {by} says so"))),
             Inbound::ClusterMismatch { at, theirs } => {
                 let theirs = theirs.map_or("of another cluster".to_owned(), |id| id.to_string());
                 tracing::warn!(member = %at, cluster = theirs, "another cluster has a member's URL");
                 Ok(())
             }
-            Inbound::Unknown { from, what } => Err(End::Unknown { from, what }),
+            Inbound::Unknown { from, what } => Err(LearnerEnd::Unknown { from, what }),
         }
     }
 
-    fn receive_message(&mut self, message: Message) -> Result<(), End> {
+    fn receive_message(&mut self, message: Message) -> Result<(), LearnerEnd> {
         let now = Instant::now();
         let is_heard = self.is_heard(now, &message);
         match &mut self.state {
-            State::Following(buffer) => {
+            LearnerState::Following(buffer) => {
                 buffer.handle_message(now, message)?;
                 if buffer.is_in_doubt() || !is_heard {
                     return Ok(());
                 }
             }
-            State::Waiting(waiting) => match waiting.handle_message(now, self.us, &message) {
-                Reaction::Ignore => {}
-                Reaction::Answer(answer) => self.send(&answer),
-                Reaction::Beginning => {
-                    tracing::info!(
-                        "the leader sends its log from the first entry: emptying the standby for it"
-                    );
-                    self.deliver(Cut::default(), None, Delivery::Beginning)?;
+            LearnerState::Waiting(waiting) => {
+                match waiting.handle_message(now, self.us, &message) {
+                    Reaction::Ignore => {}
+                    Reaction::Answer(answer) => self.send(&answer),
+                    Reaction::Beginning => {
+                        tracing::info!(
+                            "the leader sends its log from the first entry: emptying the standby for it"
+                        );
+                        self.deliver(Cut::default(), None, Delivery::Beginning)?;
+                    }
                 }
-            },
-            State::Installing(_) => {}
+            }
+            LearnerState::Installing(_) => {}
         }
         self.channels
             .view
@@ -278,10 +280,10 @@ impl Learner {
         Ok(())
     }
 
-    fn receive_snapshot(&mut self, snapshot: Received) -> Result<(), End> {
+    fn receive_snapshot(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
         let message = Message::clone(&snapshot.message);
         match &mut self.state {
-            State::Following(buffer) => match buffer.handle_snapshot(message)? {
+            LearnerState::Following(buffer) => match buffer.handle_snapshot(message)? {
                 Offered::Covered => self.covered = Some(snapshot),
                 Offered::Needed => return self.install(snapshot),
                 Offered::Stale => {
@@ -289,16 +291,16 @@ impl Learner {
                     tracing::debug!(%member, "ignored a snapshot of a past term");
                 }
             },
-            State::Waiting(_) => {
+            LearnerState::Waiting(_) => {
                 check_snapshot(self.us, &message)?;
                 return self.install(snapshot);
             }
-            State::Installing(installing) => installing.newer = Some(snapshot),
+            LearnerState::Installing(installing) => installing.newer = Some(snapshot),
         }
         Ok(())
     }
 
-    fn install(&mut self, snapshot: Received) -> Result<(), End> {
+    fn install(&mut self, snapshot: Received) -> Result<(), LearnerEnd> {
         let (database, at) = (snapshot.database.clone(), cut_at(&snapshot.message));
         self.deliver(at.clone(), Some(snapshot), |installed| Delivery::Snapshot {
             database,
@@ -312,11 +314,11 @@ impl Learner {
         at: Cut,
         snapshot: Option<Received>,
         delivery: impl FnOnce(Installed) -> Delivery,
-    ) -> Result<(), End> {
+    ) -> Result<(), LearnerEnd> {
         let (installed, done) = oneshot::channel();
         // Deliver the earlier entries first.
         self.yield_all(Instant::now())?;
-        self.state = State::Installing(Installing {
+        self.state = LearnerState::Installing(Installing {
             done,
             at,
             snapshot,
@@ -325,14 +327,14 @@ impl Learner {
         self.pass(delivery(Installed(installed)))
     }
 
-    fn pass(&self, delivery: Delivery) -> Result<(), End> {
+    fn pass(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
         let sent = self.channels.deliveries.send(delivery);
-        sent.map_err(|_| End::Alone)
+        sent.map_err(|_| LearnerEnd::Alone)
     }
 
     /// Continues after an installation.
-    fn go_on(&mut self) -> Result<(), End> {
-        let State::Installing(installing) = &mut self.state else {
+    fn go_on(&mut self) -> Result<(), LearnerEnd> {
+        let LearnerState::Installing(installing) = &mut self.state else {
             return Ok(());
         };
         let at = std::mem::take(&mut installing.at);
@@ -349,10 +351,10 @@ impl Learner {
     }
 
     /// Drains the node. Its answers cover only durable entries, so they can be sent first.
-    fn yield_all(&mut self, now: Instant) -> Result<(), End> {
+    fn yield_all(&mut self, now: Instant) -> Result<(), LearnerEnd> {
         self.answer(now);
         self.answer_covered();
-        let State::Following(buffer) = &mut self.state else {
+        let LearnerState::Following(buffer) = &mut self.state else {
             return Ok(());
         };
         let node = &mut buffer.node;
@@ -375,7 +377,7 @@ impl Learner {
         Ok(())
     }
 
-    fn note(&mut self, event: &Event) -> Result<(), End> {
+    fn note(&mut self, event: &Event) -> Result<(), LearnerEnd> {
         match event {
             Event::Leader(leader, term) => tracing::info!(%leader, %term, "following a leader"),
             Event::Members(index, change) => {
@@ -385,7 +387,9 @@ impl Learner {
                 }
                 self.transport.refresh();
                 if *change == MemberChange::Removed(self.us) {
-                    return Err(End::Removed(format!("by the entry at index {index}")));
+                    return Err(LearnerEnd::Removed(format!(
+                        "by the entry at index {index}"
+                    )));
                 }
                 if *change == MemberChange::Promoted(self.us) {
                     self.transport.set_voter();
@@ -396,7 +400,7 @@ impl Learner {
     }
 
     fn publish(&self) {
-        let State::Following(buffer) = &self.state else {
+        let LearnerState::Following(buffer) = &self.state else {
             return;
         };
         let node = &buffer.node;
@@ -417,7 +421,7 @@ impl Learner {
     }
 }
 
-impl State {
+impl LearnerState {
     fn poll_timeout(&self) -> Option<Instant> {
         match self {
             Self::Following(buffer) => buffer.poll_timeout(),

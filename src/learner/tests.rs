@@ -201,7 +201,7 @@ fn a_leader_that_believes_in_more_than_we_hold_ends_the_stream() {
     let error = node.handle_message(heartbeat(LEADER, 2, 4)).unwrap_err();
     assert_eq!(
         error,
-        Error::LeaderBelievesMore {
+        LearnerError::LeaderBelievesMore {
             leader: MemberId(LEADER),
             believed: RaftIndex(4),
             last: RaftIndex(3)
@@ -222,7 +222,7 @@ fn another_history_below_the_commit_index_ends_the_stream() {
         assert!(
             matches!(
                 error,
-                Error::NewHistory(NewHistory::OtherTerm {
+                LearnerError::NewHistory(NewHistory::OtherTerm {
                     index: RaftIndex(2),
                     ..
                 })
@@ -339,7 +339,7 @@ fn an_entry_type_that_etcd_never_writes_ends_the_stream() {
     let error = node.handle_message(append(LEADER, 2, (0, 0), vec![entry], 1));
     assert_eq!(
         error,
-        Err(Error::Convert(ConvertError::EntryType {
+        Err(LearnerError::Convert(ConvertError::EntryType {
             index: 1,
             entry_type: 2
         }))
@@ -472,7 +472,7 @@ fn a_snapshot_of_another_history_ends_the_stream() {
         let error = node.handle_snapshot(message).unwrap_err();
         assert_eq!(
             error,
-            Error::from(NewHistory::OtherTerm {
+            LearnerError::from(NewHistory::OtherTerm {
                 leader: MemberId(LEADER),
                 index: RaftIndex(conflict),
                 theirs: Term(at.1),
@@ -492,7 +492,7 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
     };
     let (leader, index) = (MemberId(LEADER), RaftIndex(400));
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
-    assert_eq!(without, Error::SnapshotWithoutUs { leader, index });
+    assert_eq!(without, LearnerError::SnapshotWithoutUs { leader, index });
     assert!(without.to_string().contains("etcdctl member add --learner"));
     for bad in [
         group(&[], &[US.0]),
@@ -501,7 +501,10 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
         group(&[LEADER, 0], &[US.0]),
     ] {
         let error = offer(bad).unwrap_err();
-        assert!(matches!(error, Error::SnapshotMembers { .. }), "{error}");
+        assert!(
+            matches!(error, LearnerError::SnapshotMembers { .. }),
+            "{error}"
+        );
     }
     // Nor does a node begin with such members, over which raft-rs would end the process.
     let cut = Cut {
@@ -511,7 +514,7 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
         ..Cut::default()
     };
     let error = Node::new(US, cut, []).unwrap_err();
-    assert!(matches!(error, Error::CutMembers { .. }), "{error}");
+    assert!(matches!(error, LearnerError::CutMembers { .. }), "{error}");
     // A voter against our will is in the group as well.
     let promoted = offer(group(&[LEADER, US.0], &[]));
     assert_eq!(promoted, Ok(Offered::Needed));
@@ -550,7 +553,7 @@ fn members_of_a_cut_are_followed_without_their_urls() {
     assert_eq!((members.voters, members.learners), (vec![LEADER], vec![]));
 }
 
-/// What a leader wrote in the term in which we know another entry there.
+/// An entry that differs from ours at the same index and term.
 fn other(term: u64, index: u64) -> raftpb::Entry {
     raftpb::Entry {
         data: Bytes::from(format!("o{index}")),
@@ -571,7 +574,7 @@ fn node_at_6() -> Node {
 
 #[test]
 fn a_leader_whose_files_were_put_back_has_another_entry() {
-    let expected = Err(Error::from(NewHistory::OtherEntry {
+    let expected = Err(LearnerError::from(NewHistory::OtherEntry {
         leader: MemberId(LEADER),
         index: RaftIndex(6),
         term: Term(2),

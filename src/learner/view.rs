@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::receive::Counts;
+use super::receive::DiscardCounts;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct LearnerView {
     pub received: RaftIndex,
     /// Last index that is committed and held here.
     pub committed: RaftIndex,
@@ -25,7 +25,7 @@ pub struct View {
     pub behind_since: Option<Instant>,
     /// Bytes received and not yet durable.
     pub held_bytes: usize,
-    pub counts: Counts,
+    pub counts: DiscardCounts,
     /// A leader waits until the standby has everything.
     pub is_waited_for: bool,
     /// We have been made a voter of the primary.

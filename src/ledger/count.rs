@@ -2,7 +2,7 @@
 //! hundred once it is decoded, and packed it takes next to none. Pure.
 
 use super::record::Error;
-use crate::etcd::wire::{Fields, Wire};
+use crate::etcd::wire::{Wire, WireFields};
 
 /// What one body has at most.
 #[derive(Clone, Copy)]
@@ -57,7 +57,7 @@ pub(super) fn check(body: &[u8]) -> Result<(), Error> {
 
 impl Counts {
     fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), Error> {
-        let mut fields = Fields::of(message);
+        let mut fields = WireFields::of(message);
         while let Some((number, wire)) =
             fields.next().map_err(|_| Error::Malformed("no message"))?
         {

@@ -8,7 +8,7 @@ use crate::tls::Tls;
 
 /// The defaults match etcd's.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct TransportConfig {
     /// For members with `https://` URLs.
     pub tls: Option<Tls>,
     /// Also limits a POST body. A leader fills a MsgApp up to 1 MiB, or with one entry of any size.
@@ -38,7 +38,7 @@ pub struct Config {
     pub snapshot_retry_max: Duration,
 }
 
-impl Default for Config {
+impl Default for TransportConfig {
     fn default() -> Self {
         Self {
             tls: None,

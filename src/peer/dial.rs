@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::codec::{self, Frame, StreamDecoder};
 use super::handshake::{self, DialAnswer, Identity};
 use super::inbound::Inbound;
-use super::link::{Link, StreamKind};
+use super::link::{MemberLink, StreamKind};
 use super::shared::Shared;
 use super::stats::Channel;
 use super::version::Version;
@@ -42,7 +42,7 @@ const STREAM_TIME_MIN: Duration = Duration::from_secs(1);
 const REMOVED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads one stream of one member until the member is gone.
-pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, kind: StreamKind) {
+pub(super) async fn run(shared: Arc<Shared>, link: Arc<MemberLink>, kind: StreamKind) {
     let ended = link.ended.clone();
     let mut dialer = Dialer {
         shared,
@@ -57,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, kind: StreamKind) 
 
 struct Dialer {
     shared: Arc<Shared>,
-    link: Arc<Link>,
+    link: Arc<MemberLink>,
     kind: StreamKind,
     /// Consecutive dials that produced no lasting stream.
     failures: u32,
@@ -65,7 +65,7 @@ struct Dialer {
     reported: Option<DialAnswer>,
 }
 
-enum Outcome {
+enum DialOutcome {
     Streamed,
     Failed,
     Removed,
@@ -78,16 +78,16 @@ impl Dialer {
         while let Some((identity, version)) = self.joined().await {
             let begun = Instant::now();
             let pause = match Box::pin(self.dial(identity, version)).await {
-                Outcome::Streamed if begun.elapsed() >= STREAM_TIME_MIN => {
+                DialOutcome::Streamed if begun.elapsed() >= STREAM_TIME_MIN => {
                     self.failures = 0;
                     jittered(DIAL_INTERVAL)
                 }
-                Outcome::Streamed | Outcome::Failed => {
+                DialOutcome::Streamed | DialOutcome::Failed => {
                     self.failures = self.failures.saturating_add(1);
                     backoff(self.failures)
                 }
-                Outcome::Removed => REMOVED_INTERVAL,
-                Outcome::Unknown => return,
+                DialOutcome::Removed => REMOVED_INTERVAL,
+                DialOutcome::Unknown => return,
             };
             sleep(pause).await;
         }
@@ -102,9 +102,9 @@ impl Dialer {
         Some((identity, versions.server))
     }
 
-    async fn dial(&mut self, identity: Identity, version: Version) -> Outcome {
+    async fn dial(&mut self, identity: Identity, version: Version) -> DialOutcome {
         let Some(url) = self.link.url() else {
-            return Outcome::Failed;
+            return DialOutcome::Failed;
         };
         let call = handshake::dial(identity, version, self.kind, self.link.id);
         let config = &self.shared.config;
@@ -115,7 +115,7 @@ impl Dialer {
             Ok(exchange) => exchange,
             Err(error) => {
                 self.note_failure(&error);
-                return Outcome::Failed;
+                return DialOutcome::Failed;
             }
         };
         let status = exchange.response.status();
@@ -134,7 +134,7 @@ impl Dialer {
         self.take_refusal(answer).await
     }
 
-    async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> Outcome {
+    async fn stream(&mut self, mut exchange: Exchange, identity: Identity) -> DialOutcome {
         self.reported = None;
         tracing::debug!(member = %self.link.id, kind = self.kind.name(), "stream opened");
         let up = Streaming::begin(self);
@@ -144,7 +144,7 @@ impl Dialer {
         match read {
             Ok(why) => tracing::debug!(%member, kind, why, "stream closed"),
             Err(error) if self.shared.report_unknown(member, &error).await => {
-                return Outcome::Unknown;
+                return DialOutcome::Unknown;
             }
             Err(error) => {
                 self.shared.stats.stream_errors.increment();
@@ -152,7 +152,7 @@ impl Dialer {
                 tracing::warn!(%member, kind, error, "stream closed");
             }
         }
-        Outcome::Streamed
+        DialOutcome::Streamed
     }
 
     /// Reads until the stream ends, and returns why it did.
@@ -164,7 +164,7 @@ impl Dialer {
         &self,
         body: &mut Incoming,
         identity: Identity,
-    ) -> Result<&'static str, codec::Error> {
+    ) -> Result<&'static str, codec::CodecError> {
         let (member, limit_bytes) = (self.link.id, self.shared.config.frame_bytes_max);
         let (mut decoder, channel) = match self.kind {
             StreamKind::MsgApp => (
@@ -197,7 +197,7 @@ impl Dialer {
         }
     }
 
-    async fn take_refusal(&mut self, answer: DialAnswer) -> Outcome {
+    async fn take_refusal(&mut self, answer: DialAnswer) -> DialOutcome {
         let (member, kind) = (self.link.id, self.kind.name());
         let is_news = self.reported.replace(answer) != Some(answer);
         if is_news && answer != DialAnswer::NotKnownYet {
@@ -208,7 +208,7 @@ impl Dialer {
                 if is_news {
                     self.shared.note_removed(member).await;
                 }
-                Outcome::Removed
+                DialOutcome::Removed
             }
             DialAnswer::ClusterMismatch { theirs } => {
                 if is_news {
@@ -216,16 +216,16 @@ impl Dialer {
                     self.shared.pass(report).await;
                 }
                 self.link.turn_url();
-                Outcome::Failed
+                DialOutcome::Failed
             }
             DialAnswer::ToMismatch => {
                 self.link.turn_url();
-                Outcome::Failed
+                DialOutcome::Failed
             }
             DialAnswer::Streaming
             | DialAnswer::NotKnownYet
             | DialAnswer::IncompatibleVersion
-            | DialAnswer::Unexpected(_) => Outcome::Failed,
+            | DialAnswer::Unexpected(_) => DialOutcome::Failed,
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::members::{Error, fetch};
+use super::members::{FetchError, fetch};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::tls::Tls;
 
@@ -22,9 +22,9 @@ pub struct Flags {
 }
 
 impl Flags {
-    pub async fn fetch(tls: Option<&Tls>, url: &str, limit: Duration) -> Result<Self, Error> {
+    pub async fn fetch(tls: Option<&Tls>, url: &str, limit: Duration) -> Result<Self, FetchError> {
         let reply = fetch(tls, url, "/debug/vars", limit).await?;
-        serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)
+        serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)
     }
 
     /// Also accepts the `experimental-` form of the flag. The last occurrence wins.

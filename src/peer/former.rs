@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::handshake::{self, DialAnswer, Identity};
-use super::join::Found;
+use super::join::Enrollment;
 use super::link::StreamKind;
 use super::members::{self, fetch_members};
 use crate::etcd::ids::MemberId;
@@ -17,7 +17,7 @@ use crate::tls::Tls;
 
 /// Whether an id is, or ever was, a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Former {
+pub enum MemberHistory {
     Present,
     Removed,
     Never,
@@ -26,10 +26,10 @@ pub enum Former {
 /// Asks the voters about `former`; None if none of them can tell right now.
 pub async fn ask(
     tls: Option<&Tls>,
-    joined: &Found,
+    joined: &Enrollment,
     former: MemberId,
     limit: Duration,
-) -> Option<Former> {
+) -> Option<MemberHistory> {
     let others = joined.members.iter().filter(|member| !member.is_learner);
     for member in others {
         for url in &member.peer_urls {
@@ -45,11 +45,11 @@ pub async fn ask(
 
 async fn ask_one(
     tls: Option<&Tls>,
-    joined: &Found,
+    joined: &Enrollment,
     (member, url): (MemberId, &str),
     former: MemberId,
     limit: Duration,
-) -> Result<Option<Former>, members::Error> {
+) -> Result<Option<MemberHistory>, members::FetchError> {
     let Identity { cluster, us } = joined.identity;
     let listing = fetch_members(tls, url, limit).await?;
     let lists = |id| listing.members.iter().any(|member| member.id == id);
@@ -58,7 +58,7 @@ async fn ask_one(
         return Ok(None);
     }
     if lists(former) {
-        return Ok(Some(Former::Present));
+        return Ok(Some(MemberHistory::Present));
     }
     let Some(versions) = joined.versions else {
         return Ok(None);
@@ -70,12 +70,12 @@ async fn ask_one(
     let call = handshake::dial(asking, versions.server, StreamKind::Message, member);
     let exchange = call.open(tls, url, limit).await?;
     if exchange.response.status().is_success() {
-        return Ok(Some(Former::Present));
+        return Ok(Some(MemberHistory::Present));
     }
     let reply = exchange.read(handshake::REFUSAL_BYTES_MAX).await?;
     let answer = handshake::read_dial_answer(reply.status, &reply.headers, &reply.body, asking);
     if answer == DialAnswer::Removed {
-        return Ok(Some(Former::Removed));
+        return Ok(Some(MemberHistory::Removed));
     }
-    Ok((answer == DialAnswer::NotKnownYet).then_some(Former::Never))
+    Ok((answer == DialAnswer::NotKnownYet).then_some(MemberHistory::Never))
 }

@@ -102,7 +102,7 @@ pub fn response_headers(identity: Identity, version: Version) -> HeaderMap {
 
 /// Why a request of a member is answered with 412.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum HeaderRefusal {
     /// The version headers do not fit, or cannot be read.
     IncompatibleVersion,
     /// Another cluster, or none named.
@@ -111,7 +111,7 @@ pub enum Refusal {
     ToMismatch,
 }
 
-impl Refusal {
+impl HeaderRefusal {
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -127,25 +127,25 @@ pub fn check_request(
     headers: &HeaderMap,
     identity: Identity,
     version: Version,
-) -> Result<(), Refusal> {
+) -> Result<(), HeaderRefusal> {
     let server = version_header(headers, &SERVER_VERSION)?;
     let min_cluster = version_header(headers, &MIN_CLUSTER_VERSION)?;
     let reaches_us = server.line() >= version::OLDEST_CLUSTER.line();
     let takes_us = min_cluster.line() <= version.line();
     if !(reaches_us && takes_us) {
-        return Err(Refusal::IncompatibleVersion);
+        return Err(HeaderRefusal::IncompatibleVersion);
     }
     if text(headers, &CLUSTER_ID) != Some(identity.cluster.to_string().as_str()) {
-        return Err(Refusal::ClusterMismatch);
+        return Err(HeaderRefusal::ClusterMismatch);
     }
     Ok(())
 }
 
-pub fn check_to(headers: &HeaderMap, identity: Identity) -> Result<(), Refusal> {
+pub fn check_to(headers: &HeaderMap, identity: Identity) -> Result<(), HeaderRefusal> {
     if text(headers, &RAFT_TO) == Some(identity.us.to_string().as_str()) {
         Ok(())
     } else {
-        Err(Refusal::ToMismatch)
+        Err(HeaderRefusal::ToMismatch)
     }
 }
 
@@ -207,13 +207,13 @@ pub fn read_dial_answer(
     }
 }
 
-fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Version, Refusal> {
+fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Version, HeaderRefusal> {
     if !headers.contains_key(name) {
         return Ok(version::ABSENT);
     }
     text(headers, name)
         .and_then(Version::parse)
-        .ok_or(Refusal::IncompatibleVersion)
+        .ok_or(HeaderRefusal::IncompatibleVersion)
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
@@ -276,18 +276,26 @@ mod tests {
     #[test]
     fn each_wrong_header_has_its_refusal() {
         let cases = [
-            (SERVER_VERSION, None, Refusal::IncompatibleVersion),
-            (SERVER_VERSION, Some("2.3.8"), Refusal::IncompatibleVersion),
-            (SERVER_VERSION, Some("3.4"), Refusal::IncompatibleVersion),
+            (SERVER_VERSION, None, HeaderRefusal::IncompatibleVersion),
+            (
+                SERVER_VERSION,
+                Some("2.3.8"),
+                HeaderRefusal::IncompatibleVersion,
+            ),
+            (
+                SERVER_VERSION,
+                Some("3.4"),
+                HeaderRefusal::IncompatibleVersion,
+            ),
             (
                 MIN_CLUSTER_VERSION,
                 Some("3.6.0"),
-                Refusal::IncompatibleVersion,
+                HeaderRefusal::IncompatibleVersion,
             ),
-            (CLUSTER_ID, None, Refusal::ClusterMismatch),
-            (CLUSTER_ID, Some("1"), Refusal::ClusterMismatch),
-            (RAFT_TO, None, Refusal::ToMismatch),
-            (RAFT_TO, Some("535bc51940892e4"), Refusal::ToMismatch),
+            (CLUSTER_ID, None, HeaderRefusal::ClusterMismatch),
+            (CLUSTER_ID, Some("1"), HeaderRefusal::ClusterMismatch),
+            (RAFT_TO, None, HeaderRefusal::ToMismatch),
+            (RAFT_TO, Some("535bc51940892e4"), HeaderRefusal::ToMismatch),
         ];
         for (name, value, wanted) in cases {
             let mut headers = dial();

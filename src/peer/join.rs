@@ -22,7 +22,7 @@ use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    Found(Found),
+    Found(Enrollment),
     NotListed {
         cluster: ClusterId,
         members: Vec<Member>,
@@ -30,7 +30,7 @@ pub enum Lookup {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct Enrollment {
     pub identity: Identity,
     /// Ascending by id, including us.
     pub members: Vec<Member>,
@@ -39,7 +39,7 @@ pub struct Found {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum JoinError {
     #[error("no peer URL of the primary is given")]
     NoUrls,
     #[error("no member of the primary answers: {0}")]
@@ -64,7 +64,7 @@ pub enum Error {
          it again with --learner",
         us = .found.identity.us
     )]
-    Voter { url: String, found: Box<Found> },
+    Voter { url: String, found: Box<Enrollment> },
     #[error("members {one} and {other} both have the URL {url}: remove the wrong one")]
     Ambiguous {
         one: MemberId,
@@ -75,7 +75,7 @@ pub enum Error {
 
 /// The error of each URL.
 #[derive(Debug)]
-pub struct Causes(pub Vec<(String, members::Error)>);
+pub struct Causes(pub Vec<(String, members::FetchError)>);
 
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,9 +96,9 @@ pub async fn find_self(
     primary_peer_urls: &[String],
     advertised_url: &str,
     limit: Duration,
-) -> Result<Lookup, Error> {
+) -> Result<Lookup, JoinError> {
     if primary_peer_urls.is_empty() {
-        return Err(Error::NoUrls);
+        return Err(JoinError::NoUrls);
     }
     let asked = primary_peer_urls.iter().map(|url| async move {
         let listing = fetch_members(tls, url, limit).await;
@@ -123,10 +123,10 @@ pub async fn find_self(
 /// How long the others may take once a member lists us: a host that is down does not answer.
 const GRACE: Duration = Duration::from_secs(1);
 
-type Answers = Vec<(String, Result<Listing, members::Error>)>;
+type Answers = Vec<(String, Result<Listing, members::FetchError>)>;
 
 /// Also returns the URL whose answer was used.
-fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), Error> {
+fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), JoinError> {
     let mut listings = Vec::new();
     let mut causes = Vec::new();
     for (url, answer) in answers {
@@ -136,11 +136,11 @@ fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, Strin
         }
     }
     let Some((first_url, first)) = listings.first() else {
-        return Err(Error::NoAnswer(Causes(causes)));
+        return Err(JoinError::NoAnswer(Causes(causes)));
     };
     let cluster = first.cluster;
     if let Some((other_url, other)) = listings.iter().find(|(_, l)| l.cluster != cluster) {
-        return Err(Error::DifferentClusters {
+        return Err(JoinError::DifferentClusters {
             one_url: first_url.clone(),
             one: cluster,
             other_url: other_url.clone(),
@@ -149,14 +149,14 @@ fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, Strin
     }
     for (url, listing) in &listings {
         if let Some(us) = find_in(listing, advertised_url)? {
-            let found = Found {
+            let found = Enrollment {
                 identity: Identity { cluster, us: us.id },
                 members: listing.members.clone(),
                 versions: None,
             };
             if !us.is_learner {
                 let (url, found) = (trimmed(advertised_url).to_owned(), Box::new(found));
-                return Err(Error::Voter { url, found });
+                return Err(JoinError::Voter { url, found });
             }
             return Ok((Lookup::Found(found), url.clone()));
         }
@@ -165,7 +165,10 @@ fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, Strin
     Ok((Lookup::NotListed { cluster, members }, first_url.clone()))
 }
 
-fn find_in<'a>(listing: &'a Listing, advertised_url: &str) -> Result<Option<&'a Member>, Error> {
+fn find_in<'a>(
+    listing: &'a Listing,
+    advertised_url: &str,
+) -> Result<Option<&'a Member>, JoinError> {
     let url = trimmed(advertised_url);
     let mut ours = listing
         .members
@@ -176,7 +179,7 @@ fn find_in<'a>(listing: &'a Listing, advertised_url: &str) -> Result<Option<&'a 
     };
     let url = url.to_owned();
     if let Some(other) = ours.next() {
-        return Err(Error::Ambiguous {
+        return Err(JoinError::Ambiguous {
             one: us.id,
             other: other.id,
             url,
@@ -184,7 +187,7 @@ fn find_in<'a>(listing: &'a Listing, advertised_url: &str) -> Result<Option<&'a 
     }
     if !us.is_learner && !us.name.is_empty() {
         let name = us.name.clone();
-        return Err(Error::RunningMember { name, url });
+        return Err(JoinError::RunningMember { name, url });
     }
     Ok(Some(us))
 }
@@ -211,14 +214,14 @@ mod tests {
         url: &str,
         cluster: u64,
         members: &[Member],
-    ) -> (String, Result<Listing, members::Error>) {
+    ) -> (String, Result<Listing, members::FetchError>) {
         let cluster = ClusterId(cluster);
         let members = members.to_vec();
         (url.into(), Ok(Listing { cluster, members }))
     }
 
-    fn silent(url: &str) -> (String, Result<Listing, members::Error>) {
-        (url.into(), Err(members::Error::NoCluster))
+    fn silent(url: &str) -> (String, Result<Listing, members::FetchError>) {
+        (url.into(), Err(members::FetchError::NoCluster))
     }
 
     #[test]

@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::handshake::{self, Identity};
 use super::kind::MessageKind;
-use super::members::Error;
+use super::members::FetchError;
 use super::version::Version;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::raftpb::Message;
@@ -57,7 +57,12 @@ impl Knock<'_> {
     }
 
     /// Success means only that the member accepted the request, not that it reaches us.
-    pub async fn ask(&self, member: MemberId, at: &str, release: Version) -> Result<(), Error> {
+    pub async fn ask(
+        &self,
+        member: MemberId,
+        at: &str,
+        release: Version,
+    ) -> Result<(), FetchError> {
         let caller = self.caller();
         let question = Message {
             r#type: MessageKind::PreVote.number(),
@@ -73,13 +78,13 @@ impl Knock<'_> {
         if reply.status != StatusCode::NO_CONTENT {
             let text = String::from_utf8_lossy(&reply.body).trim().to_owned();
             let status = reply.status;
-            return Err(Error::Status { status, text });
+            return Err(FetchError::Status { status, text });
         }
         Ok(())
     }
 
     /// Connects to the URL ourselves, as this visitor.
-    pub async fn visit(&self, visitor: MemberId) -> Result<(), Error> {
+    pub async fn visit(&self, visitor: MemberId) -> Result<(), FetchError> {
         let caller = Identity {
             us: visitor,
             ..self.caller()
@@ -99,7 +104,7 @@ impl Knock<'_> {
         reply.is_ok_and(is_ours)
     }
 
-    async fn send(&self, url: &str, call: HttpCall) -> Result<Reply, Error> {
+    async fn send(&self, url: &str, call: HttpCall) -> Result<Reply, FetchError> {
         let sending = call.send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX);
         Ok(sending.await?)
     }

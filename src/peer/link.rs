@@ -43,7 +43,7 @@ const POST_QUEUE_MESSAGES: usize = 64;
 const SNAPSHOT_REQUESTS_MAX: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct MemberLink {
     pub(super) id: MemberId,
     /// Cancelled when the member is removed or the transport stops.
     pub(super) ended: CancellationToken,
@@ -63,7 +63,7 @@ pub(crate) struct Link {
     position: AtomicUsize,
 }
 
-impl Link {
+impl MemberLink {
     pub(super) fn new(id: MemberId) -> Self {
         let (posts, post_queue) = mpsc::channel(POST_QUEUE_MESSAGES);
         Self {
@@ -119,7 +119,7 @@ impl Link {
         lock(&self.post_queue).take()
     }
 
-    /// The URL to be tried now; one of several after [`Link::turn_url`].
+    /// The URL to be tried now; one of several after [`MemberLink::turn_url`].
     pub(super) fn url(&self) -> Option<String> {
         let urls = lock(&self.urls);
         let position = self.position.load(Ordering::Relaxed);

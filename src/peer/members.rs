@@ -24,7 +24,7 @@ pub struct Listing {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum FetchError {
     #[error(transparent)]
     Http(#[from] HttpError),
     /// A 404, which is how client ports answer.
@@ -57,16 +57,17 @@ pub async fn fetch_members(
     tls: Option<&Tls>,
     url: &str,
     limit: Duration,
-) -> Result<Listing, Error> {
+) -> Result<Listing, FetchError> {
     let reply = fetch(tls, url, "/members", limit).await?;
-    let cluster = handshake::cluster(&reply.headers).ok_or(Error::NoCluster)?;
-    let mut members: Vec<Member> = serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)?;
+    let cluster = handshake::cluster(&reply.headers).ok_or(FetchError::NoCluster)?;
+    let mut members: Vec<Member> =
+        serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
     members.sort_by_key(|member| member.id);
     if let Some(pair) = members.windows(2).find(|pair| pair[0].id == pair[1].id) {
-        return Err(Error::Twice { id: pair[0].id });
+        return Err(FetchError::Twice { id: pair[0].id });
     }
     if is_from_flags(&members, url) {
-        return Err(Error::Starting);
+        return Err(FetchError::Starting);
     }
     Ok(Listing { cluster, members })
 }
@@ -89,10 +90,10 @@ pub async fn fetch_version(
     tls: Option<&Tls>,
     url: &str,
     limit: Duration,
-) -> Result<Versions, Error> {
+) -> Result<Versions, FetchError> {
     let reply = fetch(tls, url, "/version", limit).await?;
-    let json: VersionJson = serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)?;
-    let no_version = |text: &str| Error::NoVersion { text: text.into() };
+    let json: VersionJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
+    let no_version = |text: &str| FetchError::NoVersion { text: text.into() };
     let server = &json.etcdserver;
     let cluster = &json.etcdcluster;
     Ok(Versions {
@@ -106,10 +107,10 @@ pub async fn fetch_clock(
     tls: Option<&Tls>,
     url: &str,
     limit: Duration,
-) -> Result<SystemTime, Error> {
+) -> Result<SystemTime, FetchError> {
     let reply = fetch(tls, url, "/raft/probing", limit).await?;
-    let json: ClockJson = serde_json::from_slice(&reply.body).map_err(Error::NotEtcd)?;
-    clock(&json.now).ok_or(Error::NoTime { text: json.now })
+    let json: ClockJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
+    clock(&json.now).ok_or(FetchError::NoTime { text: json.now })
 }
 
 /// Reads a time with the offset of its zone, as members write it.
@@ -133,15 +134,15 @@ pub(super) async fn fetch(
     url: &str,
     path: &str,
     limit: Duration,
-) -> Result<Reply, Error> {
+) -> Result<Reply, FetchError> {
     let call = HttpCall::get(path);
     let reply = call.send(tls, url, limit, ANSWER_BYTES_MAX).await?;
     if reply.status == StatusCode::NOT_FOUND {
-        return Err(Error::NoPeerPort);
+        return Err(FetchError::NoPeerPort);
     }
     if reply.status != StatusCode::OK {
         let text = String::from_utf8_lossy(&reply.body);
-        return Err(Error::Status {
+        return Err(FetchError::Status {
             status: reply.status,
             text: text.trim().chars().take(200).collect(),
         });

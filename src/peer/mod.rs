@@ -46,7 +46,7 @@ mod transport;
 pub mod version;
 mod voter;
 
-pub use config::Config;
+pub use config::TransportConfig;
 pub use filter::Refused;
 pub use handshake::Identity;
 pub use inbound::Inbound;

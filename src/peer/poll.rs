@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::handshake::Identity;
 use super::inbound::Inbound;
-use super::link::Link;
+use super::link::MemberLink;
 use super::members::{Listing, fetch_members, fetch_version};
 use super::shared::Shared;
 use super::version::Versions;
@@ -43,7 +43,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             identity,
             versions: BTreeMap::new(),
             stranger: None,
-            listed: Listed::default(),
+            listed: ListedBy::default(),
         };
         tokio::select! {
             never = Box::pin(poll.run()) => match never {},
@@ -62,12 +62,12 @@ struct Poll {
     versions: BTreeMap<MemberId, Versions>,
     /// Another cluster that was reported last.
     stranger: Option<ClusterId>,
-    listed: Listed,
+    listed: ListedBy,
 }
 
 /// Whether the primary still lists us. Pure; the time is an argument.
 #[derive(Debug, Default)]
-struct Listed {
+struct ListedBy {
     /// Members that have listed us.
     by: BTreeSet<MemberId>,
     /// Since when no responding member lists us.
@@ -77,7 +77,7 @@ struct Listed {
 /// A member that was restarted has replayed its log by then.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
-impl Listed {
+impl ListedBy {
     /// `by` list us now, `not_by` respond and do not. Once we count as removed, returns a member
     /// that stopped listing us. A primary restored from a backup gives no other sign, as it has
     /// never heard of us.
@@ -178,7 +178,10 @@ impl Poll {
     }
 }
 
-async fn ask(shared: &Shared, link: &Arc<Link>) -> (MemberId, Option<Listing>, Option<Versions>) {
+async fn ask(
+    shared: &Shared,
+    link: &Arc<MemberLink>,
+) -> (MemberId, Option<Listing>, Option<Versions>) {
     let Some(url) = link.url() else {
         return (link.id, None, None);
     };
@@ -220,7 +223,7 @@ mod tests {
     fn we_are_gone_once_nobody_has_listed_us_for_long() {
         let (a, b, c) = (MemberId(1), MemberId(2), MemberId(3));
         let start = Instant::now();
-        let mut listed = Listed::default();
+        let mut listed = ListedBy::default();
         let mut note = |second, by: &[_], not_by: &[_]| {
             listed.note(start + Duration::from_secs(second), by, not_by)
         };

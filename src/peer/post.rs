@@ -10,11 +10,15 @@ use hyper::StatusCode;
 use tokio::sync::mpsc;
 
 use super::handshake::{self, REFUSAL_BYTES_MAX};
-use super::link::Link;
+use super::link::MemberLink;
 use super::shared::Shared;
 use crate::exit::with_causes;
 
-pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, mut queue: mpsc::Receiver<Bytes>) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    link: Arc<MemberLink>,
+    mut queue: mpsc::Receiver<Bytes>,
+) {
     while let Some(message) = queue.recv().await {
         if !post(&shared, &link, message).await {
             shared.stats.send_failures.increment();
@@ -24,7 +28,7 @@ pub(super) async fn run(shared: Arc<Shared>, link: Arc<Link>, mut queue: mpsc::R
 }
 
 /// True if the member accepted the message.
-async fn post(shared: &Shared, link: &Link, message: Bytes) -> bool {
+async fn post(shared: &Shared, link: &MemberLink, message: Bytes) -> bool {
     let (Some((identity, version)), Some(url)) = (shared.joined(), link.url()) else {
         return false;
     };

@@ -8,12 +8,12 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use super::codec;
-use super::config::Config;
+use super::config::TransportConfig;
 use super::filter::{self, Filter, Refused};
 use super::handshake::Identity;
 use super::inbound::Inbound;
 use super::kind::MessageKind;
-use super::link::{Link, StreamKind, lock};
+use super::link::{MemberLink, StreamKind, lock};
 use super::snapshot::Cancelled;
 use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
@@ -28,7 +28,7 @@ const VISITORS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) config: Arc<Config>,
+    pub(super) config: Arc<TransportConfig>,
     pub(super) stats: Arc<Stats>,
     /// To the learner, which drains it promptly.
     inbound: mpsc::Sender<Inbound>,
@@ -55,12 +55,12 @@ pub(super) struct Shared {
     /// A permit for each byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
     visitors: Mutex<BTreeMap<MemberId, std::time::Instant>>,
-    links: Mutex<BTreeMap<MemberId, Arc<Link>>>,
+    links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
     filter: Mutex<Filter>,
 }
 
 impl Shared {
-    pub(super) fn new(config: Config, inbound: mpsc::Sender<Inbound>) -> Self {
+    pub(super) fn new(config: TransportConfig, inbound: mpsc::Sender<Inbound>) -> Self {
         Self {
             body_memory: Semaphore::new(config.bodies_bytes_max),
             config: Arc::new(config),
@@ -110,11 +110,11 @@ impl Shared {
         lock(&self.filter)
     }
 
-    pub(super) fn link(&self, member: MemberId) -> Option<Arc<Link>> {
+    pub(super) fn link(&self, member: MemberId) -> Option<Arc<MemberLink>> {
         lock(&self.links).get(&member).cloned()
     }
 
-    pub(super) fn links(&self) -> Vec<Arc<Link>> {
+    pub(super) fn links(&self) -> Vec<Arc<MemberLink>> {
         lock(&self.links).values().cloned().collect()
     }
 
@@ -140,7 +140,7 @@ impl Shared {
         for member in members.iter().filter(|member| member.id != us) {
             links
                 .entry(member.id)
-                .or_insert_with(|| Arc::new(Link::new(member.id)))
+                .or_insert_with(|| Arc::new(MemberLink::new(member.id)))
                 .set_urls(&member.peer_urls);
         }
     }
@@ -239,8 +239,8 @@ impl Shared {
     }
 
     /// Reports a field we do not know; false if `error` is about something else.
-    pub(super) async fn report_unknown(&self, from: MemberId, error: &codec::Error) -> bool {
-        if !matches!(error, codec::Error::Unknown { .. }) {
+    pub(super) async fn report_unknown(&self, from: MemberId, error: &codec::CodecError) -> bool {
+        if !matches!(error, codec::CodecError::Unknown { .. }) {
             return false;
         }
         let what = error.to_string();
@@ -280,7 +280,7 @@ impl Shared {
         self.send_by(&link, message)
     }
 
-    fn send_by(&self, link: &Link, message: &Message) -> Result<(), Refused> {
+    fn send_by(&self, link: &MemberLink, message: &Message) -> Result<(), Refused> {
         let to = link.id;
         self.filter()
             .check(std::time::Instant::now(), to, message)?;

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::config::Config;
+use super::config::TransportConfig;
 use super::filter::Refused;
 use super::handshake::Identity;
 use super::inbound::Inbound;
-use super::link::{Link, StreamKind};
+use super::link::{MemberLink, StreamKind};
 use super::members::fetch_version;
 use super::shared::Shared;
-use super::snapshot::{Progress, spool};
+use super::snapshot::{TransferProgress, spool};
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, poll, post, server};
@@ -50,7 +50,7 @@ pub struct Transport {
 impl Transport {
     /// Drain the returned queue promptly: members drop a stream that is not read for five seconds.
     #[must_use]
-    pub fn new(config: Config) -> (Self, mpsc::Receiver<Inbound>) {
+    pub fn new(config: TransportConfig) -> (Self, mpsc::Receiver<Inbound>) {
         let (inbound, inbox) = mpsc::channel(INBOX_MAX);
         let shared = Arc::new(Shared::new(config, inbound));
         (Self { shared }, inbox)
@@ -225,7 +225,7 @@ impl Transport {
     }
 
     /// While muted, nothing is sent to any member, and snapshots that come are cut, unread, after
-    /// [`Config::hold_after_mute`]. A voter acknowledges everything instead, and keeps nothing.
+    /// [`TransportConfig::hold_after_mute`]. A voter acknowledges and drops everything instead.
     pub fn set_muted(&self, is_muted: bool) {
         self.shared.muted_since.send_if_modified(|since| {
             let changes = since.is_some() != is_muted;
@@ -257,7 +257,7 @@ impl Transport {
 
     /// The progress of the latest transfer.
     #[must_use]
-    pub fn snapshot_progress(&self) -> Option<Progress> {
+    pub fn snapshot_progress(&self) -> Option<TransferProgress> {
         Some(self.shared.transfers.latest()?.progress())
     }
 
@@ -274,7 +274,7 @@ impl Transport {
 
     #[must_use]
     pub fn streams(&self) -> Vec<MemberStreams> {
-        let of = |link: Arc<Link>| MemberStreams {
+        let of = |link: Arc<MemberLink>| MemberStreams {
             member: link.id,
             msgapp_dialled: link.is_dialled(StreamKind::MsgApp),
             message_dialled: link.is_dialled(StreamKind::Message),

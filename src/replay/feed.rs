@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-use super::source::Source;
+use super::source::ReplayFiles;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
@@ -14,7 +14,7 @@ use crate::pipeline::resolve::{Rules, UnknownVersion};
 use crate::pipeline::{CommittedEntry, Judge};
 
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct FileFeed {
     entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     durable: watch::Receiver<RaftIndex>,
     judge: watch::Sender<Result<Judge, UnknownVersion>>,
@@ -37,7 +37,7 @@ const OPEN_BYTES_MAX: usize = 64 << 20;
 /// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 
-impl Feed {
+impl FileFeed {
     pub(super) fn new(
         entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
         durable: watch::Receiver<RaftIndex>,
@@ -57,7 +57,11 @@ impl Feed {
     }
 
     /// Reads up to `until` or the end of the files, unless the replica stops first.
-    pub(super) fn run(mut self, source: &Source, checkpoint: &Checkpoint) -> Result<(), Fatal> {
+    pub(super) fn run(
+        mut self,
+        source: &ReplayFiles,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), Fatal> {
         let mut release = source.last_release();
         for entry in source.entries(checkpoint)? {
             let entry = entry?;

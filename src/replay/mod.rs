@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! data directories --+
-//! saved snapshot ----+--Source--Plan--> database, if need be --install--+--> standby
+//! saved snapshot ----+--check---plan--> database, if need be --install--+--> standby
 //! captured log ------+             `--> entries after it -----apply-----+
 //! ```
 //!
@@ -35,15 +35,15 @@ use crate::pipeline::resolve::Rules;
 use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
 use crate::replica::{self, Found, Replica, Shown, state_file};
-use feed::Feed;
-use plan::Plan;
-use source::Source;
+use feed::FileFeed;
+use plan::ReplayPlan;
+use source::ReplayFiles;
 
-pub use report::{Listed, Report, Tail};
+pub use report::{ReplayReport, Tail, TailEntry};
 
 /// Where entries come from.
 #[derive(Clone, Debug)]
-pub enum From {
+pub enum ReplayFrom {
     /// Data directories of stopped members of one primary, and captured logs.
     DataDirs(Vec<PathBuf>),
     /// A saved snapshot, and the log after it.
@@ -51,8 +51,8 @@ pub enum From {
 }
 
 #[derive(Clone, Debug)]
-pub struct Options {
-    pub from: From,
+pub struct ReplayOptions {
+    pub from: ReplayFrom,
     /// Overrides the release that the files indicate.
     pub primary_version: Option<Version>,
     /// For files that do not name their cluster.
@@ -71,22 +71,22 @@ pub struct Options {
 /// After an error the standby is at its checkpoint, and the same command continues from there.
 pub async fn run(
     standby: Etcd,
-    options: Options,
+    options: ReplayOptions,
     stop: CancellationToken,
-) -> Result<Report, Fatal> {
+) -> Result<ReplayReport, Fatal> {
     let started = Instant::now();
-    let source = tokio::task::block_in_place(|| Source::open(&options))?;
+    let source = tokio::task::block_in_place(|| ReplayFiles::open(&options))?;
     let primary = source.cluster(options.primary_cluster)?;
     let rules = release::rules(&source)?;
     let standby = standby.for_scope(Arc::clone(&options.replica.scope));
     let replica = options.replica.clone();
     let searching = Found::search(standby, replica, (primary, rules), &stop, |_| {});
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
-    let planned = || Plan::of(&source, found.checkpoint(), found.is_first(), &options);
+    let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = tokio::task::block_in_place(planned)?;
     let tails = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))
         .map_err(|error| source::fatal(&error))?;
-    let mut report = Report::new(found.checkpoint(), &options.replica.stream, tails);
+    let mut report = ReplayReport::new(found.checkpoint(), &options.replica.stream, tails);
     let shown = Shown::default();
     let taking = found.take(shown.clone(), &stop);
     let replica = Box::pin(taking).await?.ok_or_else(stopped)?;
@@ -107,7 +107,7 @@ fn stopped() -> Fatal {
 }
 
 struct Replay {
-    options: Options,
+    options: ReplayOptions,
     rules: Rules,
     stop: CancellationToken,
     shown: Shown,
@@ -117,10 +117,10 @@ impl Replay {
     /// Installs the database, if there is one, and applies the entries after it.
     async fn run(
         self,
-        source: Source,
+        source: ReplayFiles,
         mut replica: Replica<Etcd>,
         install: Option<Target>,
-        report: &mut Report,
+        report: &mut ReplayReport,
     ) -> Result<Checkpoint, Fatal> {
         if let Some(target) = install {
             report.installed = Some(target.index);
@@ -139,15 +139,15 @@ impl Replay {
     /// Applies the entries after the replica's checkpoint.
     async fn entries(
         self,
-        source: Source,
+        source: ReplayFiles,
         mut replica: Replica<Etcd>,
-        report: &mut Report,
+        report: &mut ReplayReport,
     ) -> Result<Checkpoint, Fatal> {
         let checkpoint = replica.checkpoint().clone();
         let (entries_in, entries) = mpsc::unbounded_channel();
         let (durable_in, durable) = watch::channel(checkpoint.index);
         let (judge_in, judge) = watch::channel(Ok(Judge::Rules(self.rules)));
-        let feed = Feed::new(entries_in, durable, judge_in, self.options.until_index);
+        let feed = FileFeed::new(entries_in, durable, judge_in, self.options.until_index);
         let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
         let input = replica::Input {
             entries,

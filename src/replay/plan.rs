@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Options;
-use super::source::{Source, fatal, unreadable};
+use super::ReplayOptions;
+use super::source::{ReplayFiles, fatal, unreadable};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -12,7 +12,7 @@ use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile};
 
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct ReplayPlan {
     /// A database to install first.
     pub(super) install: Option<Target>,
     /// The checkpoint after that installation.
@@ -20,26 +20,26 @@ pub(super) struct Plan {
 }
 
 /// A database that may be installed.
-struct Database<'a> {
+struct Installable<'a> {
     path: PathBuf,
     contents: Contents,
     /// The directory that it is in.
     dir: Option<&'a MemberDir>,
 }
 
-impl Plan {
+impl ReplayPlan {
     /// Also checks that the entries are available. Writes nothing.
     pub(super) fn of(
-        source: &Source,
+        source: &ReplayFiles,
         held: &Checkpoint,
         is_first: bool,
-        options: &Options,
+        options: &ReplayOptions,
     ) -> Result<Self, Fatal> {
         check_until(held, options)?;
         let database = source.database(options)?;
         // Only a database can repair a standby that is between two states.
         let is_between = held.phase != Phase::Streaming;
-        let is_usable = |database: &Database<'_>| {
+        let is_usable = |database: &Installable<'_>| {
             let index = database.contents.raft.index;
             let is_newer = index > held.index || (is_between && index == held.index);
             is_first || held.is_by_content() || is_newer
@@ -97,7 +97,7 @@ fn between(held: &Checkpoint) -> Fatal {
     let message = format!(
         "{}; it takes one of entry {index} or later, and none beyond --until-index and \
          --until-revision, if those are given",
-        offline::Error::Installing
+        offline::RecoveryError::Installing
     );
     Fatal::new(Exit::CannotResume, message)
 }
@@ -115,7 +115,7 @@ fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
 }
 
 /// A replay cannot roll the standby back.
-fn check_until(held: &Checkpoint, options: &Options) -> Result<(), Fatal> {
+fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
     let index = options.until_index.filter(|until| *until < held.index);
     let revision = options
         .until_revision
@@ -133,9 +133,9 @@ fn check_until(held: &Checkpoint, options: &Options) -> Result<(), Fatal> {
     Err(Fatal::new(Exit::CannotResume, message))
 }
 
-impl Source {
+impl ReplayFiles {
     /// The newest database that does not go too far.
-    fn database(&self, options: &Options) -> Result<Option<Database<'_>>, Fatal> {
+    fn database(&self, options: &ReplayOptions) -> Result<Option<Installable<'_>>, Fatal> {
         let until = options.until_index.unwrap_or(RaftIndex(u64::MAX));
         let is_beyond = |contents: &Contents| {
             let revision = options.until_revision;
@@ -152,7 +152,7 @@ impl Source {
                 );
                 return Err(Fatal::new(Exit::CannotResume, message));
             }
-            return Ok(Some(Database {
+            return Ok(Some(Installable {
                 path: saved.path.clone(),
                 contents: saved.contents.clone(),
                 dir: None,
@@ -167,7 +167,7 @@ impl Source {
         let contents = snapshot::read(&database.file);
         let contents = contents.map_err(|error| unreadable(&database.path, &error))?;
         // The log may reach back further.
-        Ok((!is_beyond(&contents)).then(|| Database {
+        Ok((!is_beyond(&contents)).then(|| Installable {
             path: database.path.clone(),
             contents,
             dir: Some(dir),
@@ -183,14 +183,16 @@ impl Source {
         };
         match recovery.after(held) {
             Ok(_) => Ok(true),
-            Err(offline::Error::NothingNew { .. }) => Ok(has_nothing_newer),
-            Err(offline::Error::NotHeld { .. } | offline::Error::Restored { .. }) => Ok(false),
+            Err(offline::RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
+            Err(
+                offline::RecoveryError::NotHeld { .. } | offline::RecoveryError::Restored { .. },
+            ) => Ok(false),
             Err(error) => Err(fatal(&error)),
         }
     }
 
-    fn target(&self, database: &Database<'_>) -> Result<Target, Fatal> {
-        let Database {
+    fn target(&self, database: &Installable<'_>) -> Result<Target, Fatal> {
+        let Installable {
             path,
             contents,
             dir,
@@ -223,7 +225,7 @@ impl Source {
     /// Voters and learners as of a database.
     fn members_at(
         &self,
-        database: &Database<'_>,
+        database: &Installable<'_>,
         index: RaftIndex,
     ) -> Result<(Vec<MemberId>, Vec<MemberId>), Fatal> {
         let dirs = self.recovery.iter().flat_map(offline::Recovery::dirs);

@@ -1,12 +1,12 @@
 //! Chooses the release whose rules apply to the entries. IO.
 
-use super::source::Source;
+use super::source::ReplayFiles;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::Rules;
 
 /// The rules of the release that was given, or else that the files tell.
-pub(super) fn rules(source: &Source) -> Result<Rules, Fatal> {
+pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
     let version = match source.last_release() {
         Some(version) => version,
         None => likely(source.cluster_version()?.as_deref())?,

@@ -11,7 +11,7 @@ use crate::pipeline::entry::{self, Committed, Op};
 use crate::replica;
 
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct ReplayReport {
     pub stream: String,
     pub primary: ClusterId,
     /// Where the standby was before; 0 for an empty one.
@@ -44,12 +44,12 @@ pub struct Tail {
     pub is_taken: bool,
     pub count: u64,
     /// At most `LISTED_MAX` entries.
-    pub listed: Vec<Listed>,
+    pub listed: Vec<TailEntry>,
 }
 
 /// An entry without its values.
 #[derive(Clone, Debug)]
-pub struct Listed {
+pub struct TailEntry {
     pub index: RaftIndex,
     pub term: Term,
     pub kind: &'static str,
@@ -59,7 +59,7 @@ pub struct Listed {
 
 const LISTED_MAX: usize = 1_000;
 
-impl Report {
+impl ReplayReport {
     pub(super) fn new(held: &Checkpoint, stream: &str, undetermined: Vec<Tail>) -> Self {
         Self {
             stream: stream.to_owned(),
@@ -102,7 +102,7 @@ impl Tail {
         }
     }
 
-    pub(super) fn push(&mut self, entry: impl FnOnce() -> Listed) {
+    pub(super) fn push(&mut self, entry: impl FnOnce() -> TailEntry) {
         self.count += 1;
         if self.listed.len() < LISTED_MAX {
             self.listed.push(entry());
@@ -110,7 +110,7 @@ impl Tail {
     }
 }
 
-impl Listed {
+impl TailEntry {
     pub(super) fn of(committed: &Committed) -> Self {
         let decoded = entry::decode(committed);
         let (kind, keys) = match &decoded {

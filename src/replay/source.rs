@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::report::{Listed, Tail};
-use super::{From, Options};
+use super::report::{Tail, TailEntry};
+use super::{ReplayFrom, ReplayOptions};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal, with_causes};
@@ -14,7 +14,7 @@ use crate::snapshot::{self, Contents, DbFile};
 
 /// Files of one primary.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct ReplayFiles {
     pub(super) recovery: Option<Recovery>,
     pub(super) saved: Option<Saved>,
     /// Overrides the release in the files.
@@ -30,12 +30,12 @@ pub(super) struct Saved {
     pub(super) contents: Contents,
 }
 
-impl Source {
+impl ReplayFiles {
     /// Opens and checks everything.
-    pub(super) fn open(options: &Options) -> Result<Self, Fatal> {
+    pub(super) fn open(options: &ReplayOptions) -> Result<Self, Fatal> {
         let (saved, dirs) = match &options.from {
-            From::DataDirs(paths) => (None, paths.as_slice()),
-            From::Snapshot { file, wal } => (Some(Saved::read(file)?), wal.as_slice()),
+            ReplayFrom::DataDirs(paths) => (None, paths.as_slice()),
+            ReplayFrom::Snapshot { file, wal } => (Some(Saved::read(file)?), wal.as_slice()),
         };
         let mut source = Self {
             recovery: None,
@@ -77,7 +77,7 @@ impl Source {
         let after = self.recovery.as_ref().map(|files| files.after(checkpoint));
         let entries = match after.transpose() {
             Ok(entries) => entries,
-            Err(offline::Error::NothingNew { checkpoint, bound }) => {
+            Err(offline::RecoveryError::NothingNew { checkpoint, bound }) => {
                 tracing::info!(%checkpoint, %bound, "the standby holds more than these files");
                 None
             }
@@ -101,9 +101,9 @@ impl Source {
 
 fn recovery(
     dirs: &[PathBuf],
-    source: &mut Source,
+    source: &mut ReplayFiles,
     include_undetermined: bool,
-) -> Result<Recovery, offline::Error> {
+) -> Result<Recovery, offline::RecoveryError> {
     let dirs = dirs.iter().map(|path| MemberDir::open(path));
     let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
     recovery.check_members()?;
@@ -115,7 +115,7 @@ fn recovery(
     Ok(recovery)
 }
 
-impl Source {
+impl ReplayFiles {
     /// The release that all members had at least, as far as a database tells.
     pub(super) fn cluster_version(&self) -> Result<Option<String>, Fatal> {
         if let Some(saved) = &self.saved {
@@ -157,7 +157,10 @@ impl Source {
     }
 
     /// The undetermined entries beyond the standby's checkpoint.
-    pub(super) fn undetermined(&self, held: &Checkpoint) -> Result<Vec<Tail>, offline::Error> {
+    pub(super) fn undetermined(
+        &self,
+        held: &Checkpoint,
+    ) -> Result<Vec<Tail>, offline::RecoveryError> {
         let mut tails = Vec::new();
         for tail in &self.tails {
             let Some(recovery) = &self.recovery else {
@@ -172,7 +175,7 @@ impl Source {
                 let entry = entry?;
                 // An entry of an earlier term cannot follow the checkpoint.
                 if entry.term >= held.term {
-                    shown.push(|| Listed::of(&entry));
+                    shown.push(|| TailEntry::of(&entry));
                 }
             }
             if shown.count > 0 {
@@ -201,13 +204,13 @@ impl Saved {
     }
 }
 
-pub(super) fn unreadable(path: &Path, error: &snapshot::Error) -> Fatal {
+pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
     let text = format!("{}: {}", path.display(), with_causes(error));
     Fatal::new(Exit::Failed, text)
 }
 
-pub(super) fn fatal(error: &offline::Error) -> Fatal {
-    use offline::Error as E;
+pub(super) fn fatal(error: &offline::RecoveryError) -> Fatal {
+    use offline::RecoveryError as E;
     let exit = match error {
         E::NoDirectory => Exit::Usage,
         E::OtherCluster { .. } => Exit::ClusterMismatch,

@@ -2,7 +2,7 @@
 
 use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};
-use super::store::{ConfState, Downgrade, Lease};
+use super::store::{ConfState, Downgrade, LeaseRecord};
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::etcd::member::Member;
 use crate::pipeline::resolve::{AuthState, Position};
@@ -12,14 +12,14 @@ use crate::pipeline::resolve::{AuthState, Position};
 pub struct Contents {
     pub database: Meta,
     pub raft: Raft,
-    pub cluster: Cluster,
+    pub cluster: ClusterInfo,
     pub revision: Revision,
     pub compaction: Compaction,
     /// Records in the keyspace: versions of keys, tombstones, and revision bumps of a restore.
     pub records: u64,
     pub keys: LiveKeys,
     /// The leases, ascending by id.
-    pub leases: Vec<Lease>,
+    pub leases: Vec<LeaseRecord>,
     /// How many keys name a lease that does not exist. etcd takes them as not attached.
     pub orphans: u64,
     pub auth: AuthState,
@@ -48,7 +48,7 @@ pub struct Raft {
 
 /// The members and versions that a database records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterInfo {
     /// The members, ascending by id.
     pub members: Vec<Member>,
     /// Members that were removed, ascending.

@@ -3,9 +3,9 @@
 use super::{bbolt, store};
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum DatabaseError {
     #[error(transparent)]
-    Bbolt(#[from] bbolt::Error),
+    Bbolt(#[from] bbolt::BboltError),
     #[error("there is no bucket \"{0}\": this is no database of etcd, or it is damaged")]
     NoBucket(&'static str),
     #[error(

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::bbolt::PageSource;
-use super::saved::Form;
+use super::saved::FileForm;
 
 /// An open database file that no etcd is writing to. It is never written.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl DbFile {
         if !metadata.is_file() {
             return Err(FileError::NoFile(path.to_owned()));
         }
-        if !matches!(Form::of(metadata.len()), Ok(Form::Saved)) {
+        if !matches!(FileForm::of(metadata.len()), Ok(FileForm::Saved)) {
             match file.try_lock_shared() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => return Err(FileError::InUse(path.to_owned())),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::bbolt::{Database, Order, PageSource};
-use super::error::Error;
-use super::store::{Flaw, Record, RecordKey};
+use super::error::DatabaseError;
+use super::store::{Flaw, KeyRecord, RecordKey};
 use crate::etcd::ids::{LeaseId, Revision};
 
 /// The changes of one revision.
@@ -14,11 +14,11 @@ use crate::etcd::ids::{LeaseId, Revision};
 pub struct Made {
     pub revision: Revision,
     /// The new version of each key; None for a deletion.
-    pub keys: BTreeMap<Bytes, Option<Kept>>,
+    pub keys: BTreeMap<Bytes, Option<KeyVersion>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct KeyVersion {
     pub created: Revision,
     pub modified: Revision,
     pub version: i64,
@@ -32,16 +32,16 @@ pub fn revisions<S: PageSource>(
     source: S,
     held: Revision,
     mut visit: impl FnMut(Made),
-) -> Result<(), Error> {
+) -> Result<(), DatabaseError> {
     let database = Database::open(source)?;
     let (mut walker, buckets) = database.buckets()?;
     let bucket = buckets
         .into_iter()
         .find(|named| &*named.name == BUCKET.as_bytes());
-    let bucket = bucket.ok_or(Error::NoBucket(BUCKET))?.bucket;
+    let bucket = bucket.ok_or(DatabaseError::NoBucket(BUCKET))?.bucket;
     let mut open: Option<Made> = None;
     walker.walk(bucket, Order::Key, |element| {
-        let flawed = |flaw: Flaw| Error::Record {
+        let flawed = |flaw: Flaw| DatabaseError::Record {
             bucket: BUCKET,
             at: element.value_at,
             flaw,
@@ -51,13 +51,13 @@ pub fn revisions<S: PageSource>(
         if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
             return Ok(());
         }
-        let record = Record::decode(element.value).map_err(flawed)?;
+        let record = KeyRecord::decode(element.value).map_err(flawed)?;
         let kept = if at.is_tombstone {
             None
         } else {
             record.check_put(at.main).map_err(flawed)?;
             let value = element.value.get(record.value_at..).unwrap_or_default();
-            Some(Kept {
+            Some(KeyVersion {
                 created: record.created,
                 modified: at.main,
                 version: record.version,
@@ -73,7 +73,7 @@ pub fn revisions<S: PageSource>(
             keys: BTreeMap::new(),
         });
         made.keys.insert(Bytes::copy_from_slice(record.key), kept);
-        Ok::<_, Error>(())
+        Ok::<_, DatabaseError>(())
     })?;
     open.into_iter().for_each(visit);
     Ok(())

@@ -10,7 +10,7 @@
 //!   is not wholly as etcd and bbolt write it is refused: a record that is read wrongly would be a
 //!   wrong key in the standby, and a bucket that is not found would be an empty one.
 //! - [`write_seed`] turns a database into the one that a standby begins with.
-//! - Values are read by [`value`] or [`Values`], from where [`LiveKey::value`] says.
+//! - Values are read by [`value`] or [`ValueReader`], from where [`LiveKey::value`] says.
 //! - Everything but [`DbFile`] is pure.
 //!
 //! # Source
@@ -29,13 +29,13 @@ mod state;
 mod store;
 mod values;
 
-pub use contents::{Cluster, Compaction, Contents, Raft};
-pub use error::Error;
+pub use contents::{ClusterInfo, Compaction, Contents, Raft};
+pub use error::DatabaseError;
 pub use file::{DbFile, FileError};
-pub use history::{Kept, Made, revisions};
+pub use history::{KeyVersion, Made, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
 pub use read::{cluster, position, read};
-pub use saved::{Form, check_hash, hash};
-pub use seed::{Error as SeedError, write_seed};
-pub use store::{ConfState, Downgrade, Flaw, Lease};
-pub use values::{Values, digests, value};
+pub use saved::{FileForm, check_hash, hash};
+pub use seed::{SeedError, write_seed};
+pub use store::{ConfState, Downgrade, Flaw, LeaseRecord};
+pub use values::{ValueReader, digests, value};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::bbolt::{Bucket, Database, Element, Order, PageSource, Walker};
-use super::contents::{Cluster, Compaction, Contents, Raft};
-use super::error::Error;
+use super::contents::{ClusterInfo, Compaction, Contents, Raft};
+use super::error::DatabaseError;
 use super::keys::{Collector, LiveKeys, Reputs, ValueAt};
-use super::store::{self, Flaw, Record, RecordKey};
+use super::store::{self, Flaw, KeyRecord, RecordKey};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::pipeline::resolve::AuthState;
 
@@ -14,11 +14,11 @@ use crate::pipeline::resolve::AuthState;
 ///
 /// Bucket `key`, which is nearly all of a large file, is read sequentially. See [`LiveKeys`] for
 /// the memory that keys take; the other buckets are small, and are kept whole.
-pub fn read<S: PageSource>(source: S) -> Result<Contents, Error> {
+pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, storage_version, compaction) = buckets.meta()?;
-    let cluster = Cluster {
+    let cluster = ClusterInfo {
         storage_version,
         ..buckets.cluster()?
     };
@@ -56,7 +56,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, Error> {
 }
 
 /// Reads only the position in the primary's log.
-pub fn position<S: PageSource>(source: S) -> Result<Raft, Error> {
+pub fn position<S: PageSource>(source: S) -> Result<Raft, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, _, _) = buckets.meta()?;
@@ -64,11 +64,11 @@ pub fn position<S: PageSource>(source: S) -> Result<Raft, Error> {
 }
 
 /// Reads only the members and versions.
-pub fn cluster<S: PageSource>(source: S) -> Result<Cluster, Error> {
+pub fn cluster<S: PageSource>(source: S) -> Result<ClusterInfo, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (_, storage_version, _) = buckets.meta()?;
-    Ok(Cluster {
+    Ok(ClusterInfo {
         storage_version,
         ..buckets.cluster()?
     })
@@ -89,7 +89,7 @@ struct Keyspace {
 }
 
 impl<'a, S: PageSource> Buckets<'a, S> {
-    fn of(database: &'a Database<S>) -> Result<Self, Error> {
+    fn of(database: &'a Database<S>) -> Result<Self, DatabaseError> {
         let (walker, buckets) = database.buckets()?;
         let buckets = buckets.into_iter().map(|named| (named.name, named.bucket));
         Ok(Self {
@@ -104,11 +104,11 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         name: &'static str,
         order: Order,
         mut visit: impl FnMut(Element<'_>) -> Result<(), Flaw>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), DatabaseError> {
         let bucket = self.unread.remove(name.as_bytes());
-        let bucket = bucket.ok_or(Error::NoBucket(name))?;
+        let bucket = bucket.ok_or(DatabaseError::NoBucket(name))?;
         self.walker.walk(bucket, order, |element| {
-            visit(element).map_err(|flaw| Error::Record {
+            visit(element).map_err(|flaw| DatabaseError::Record {
                 bucket: name,
                 at: element.value_at,
                 flaw,
@@ -116,7 +116,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         })
     }
 
-    fn meta(&mut self) -> Result<(Raft, Option<String>, Compaction), Error> {
+    fn meta(&mut self) -> Result<(Raft, Option<String>, Compaction), DatabaseError> {
         let mut raft = Raft::default();
         let mut storage_version = None;
         let mut compaction = Compaction::default();
@@ -143,8 +143,8 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok((raft, storage_version, compaction))
     }
 
-    fn cluster(&mut self) -> Result<Cluster, Error> {
-        let mut cluster = Cluster::default();
+    fn cluster(&mut self) -> Result<ClusterInfo, DatabaseError> {
+        let mut cluster = ClusterInfo::default();
         self.each("members", Order::Key, |element| {
             cluster
                 .members
@@ -171,7 +171,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     }
 
     /// Ascending by id, which differs from key order for negative ids.
-    fn leases(&mut self) -> Result<Vec<store::Lease>, Error> {
+    fn leases(&mut self) -> Result<Vec<store::LeaseRecord>, DatabaseError> {
         let mut leases = Vec::new();
         self.each("lease", Order::Key, |element| {
             leases.push(store::lease(element.key, element.value)?);
@@ -181,7 +181,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok(leases)
     }
 
-    fn auth(&mut self) -> Result<AuthState, Error> {
+    fn auth(&mut self) -> Result<AuthState, DatabaseError> {
         let (mut is_enabled, mut revision) = (false, 0);
         self.each("auth", Order::Key, |Element { key, value, .. }| {
             match (key, value) {
@@ -207,7 +207,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok(auth)
     }
 
-    fn keyspace(&mut self, compact_revision: Revision) -> Result<Keyspace, Error> {
+    fn keyspace(&mut self, compact_revision: Revision) -> Result<Keyspace, DatabaseError> {
         let mut collector = Collector::new(compact_revision);
         let mut records = 0_u64;
         let mut last = Revision(0);
@@ -219,7 +219,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             if element.value.is_empty() && !at.is_tombstone {
                 return Ok(());
             }
-            let record = Record::decode(element.value)?;
+            let record = KeyRecord::decode(element.value)?;
             let value = ValueAt {
                 offset: element.value_at + record.value_at as u64,
                 bytes: record.value_bytes.try_into().map_err(|_| LONG_VALUE)?,

@@ -9,23 +9,23 @@
 use sha2::{Digest as _, Sha256};
 
 use super::bbolt::PageSource;
-use super::error::Error;
+use super::error::DatabaseError;
 
 /// The kind of a file, judged by its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum FileForm {
     /// A database as it lies in a data directory, or a saved one whose hash was taken off.
     Plain,
     /// A saved snapshot: a database and its hash.
     Saved,
 }
 
-impl Form {
-    pub fn of(size: u64) -> Result<Self, Error> {
+impl FileForm {
+    pub fn of(size: u64) -> Result<Self, DatabaseError> {
         match size % PAGE_BYTES_UNIT {
             0 => Ok(Self::Plain),
             HASH_BYTES => Ok(Self::Saved),
-            _ => Err(Error::OddLength(size)),
+            _ => Err(DatabaseError::OddLength(size)),
         }
     }
 
@@ -40,23 +40,23 @@ impl Form {
 }
 
 /// Reads all of a saved snapshot and compares it with its hash; a plain database has none.
-pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<Form, Error> {
+pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, DatabaseError> {
     let size = source.size();
-    let form = Form::of(size)?;
+    let form = FileForm::of(size)?;
     let content = form.content_bytes(size);
-    if form == Form::Plain {
+    if form == FileForm::Plain {
         return Ok(form);
     }
     let mut stored = [0; 32];
     source.fill(&mut stored, content)?;
     if hash(source, content)? != stored {
-        return Err(Error::HashMismatch);
+        return Err(DatabaseError::HashMismatch);
     }
     Ok(form)
 }
 
 /// The hash of the first `bytes` bytes, as a saved snapshot stores it.
-pub fn hash<S: PageSource + ?Sized>(source: &S, bytes: u64) -> Result<[u8; 32], Error> {
+pub fn hash<S: PageSource + ?Sized>(source: &S, bytes: u64) -> Result<[u8; 32], DatabaseError> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut offset = 0;

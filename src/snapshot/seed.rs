@@ -18,25 +18,25 @@ use std::io::{self, Seek, Write};
 
 use bytes::Bytes;
 
-use super::bbolt::{self, Database, Element, Order, PageSource, Walker, Writer};
+use super::bbolt::{self, BboltWriter, Database, Element, Order, PageSource, Walker};
 use super::contents::Contents;
-use super::store::{self, Flaw, Record, RecordKey};
+use super::store::{self, Flaw, KeyRecord, RecordKey};
 use crate::etcd::ids::Revision;
 use crate::pipeline::reserved;
 
 /// Why a database cannot be written.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum SeedError {
     /// The primary's cannot be read.
     #[error(transparent)]
-    Read(#[from] super::Error),
+    Read(#[from] super::DatabaseError),
     /// The new one cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
 
-impl From<bbolt::Error> for Error {
-    fn from(error: bbolt::Error) -> Self {
+impl From<bbolt::BboltError> for SeedError {
+    fn from(error: bbolt::BboltError) -> Self {
         Self::Read(error.into())
     }
 }
@@ -45,18 +45,18 @@ impl From<bbolt::Error> for Error {
 /// our keys with their values.
 ///
 /// # Errors
-/// [`Error`]; what was written then is no database.
+/// [`SeedError`]; what was written then is no database.
 pub fn write_seed<S: PageSource, W: Write + Seek>(
     source: S,
     contents: &Contents,
     own: &[(Bytes, Bytes)],
     out: W,
-) -> Result<W, Error> {
+) -> Result<W, SeedError> {
     let database = Database::open(source)?;
     let (walker, buckets) = database.buckets()?;
     let mut seed = Seed {
         walker,
-        writer: Writer::new(out)?,
+        writer: BboltWriter::new(out)?,
     };
     for named in buckets {
         match &*named.name {
@@ -90,7 +90,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
 
 struct Seed<'a, S, W> {
     walker: Walker<'a, S>,
-    writer: Writer<W>,
+    writer: BboltWriter<W>,
 }
 
 impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
@@ -104,10 +104,10 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
     }
 
     /// A bucket as it is.
-    fn copy(&mut self, name: &str, from: bbolt::Bucket) -> Result<(), Error> {
+    fn copy(&mut self, name: &str, from: bbolt::Bucket) -> Result<(), SeedError> {
         let mut bucket = self.writer.bucket(name);
         self.walker.walk(from, Order::Key, |element| {
-            Ok::<_, Error>(bucket.put(element.key, element.value)?)
+            Ok::<_, SeedError>(bucket.put(element.key, element.value)?)
         })?;
         Ok(bucket.finish()?)
     }
@@ -117,21 +117,21 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         from: bbolt::Bucket,
         revision: Revision,
         own: &[(Bytes, Bytes)],
-    ) -> Result<(), Error> {
+    ) -> Result<(), SeedError> {
         let mut bucket = self.writer.bucket("key");
         let mut next_sub = 0_i64;
         self.walker.walk(from, Order::Key, |element| {
-            let flawed = |flaw| Error::Read(flaw_at(&element, flaw));
+            let flawed = |flaw| SeedError::Read(flaw_at(&element, flaw));
             let at = RecordKey::parse(element.key).map_err(flawed)?;
             if at.main == revision {
                 next_sub = i64::from(at.sub) + 1;
             }
-            let record = Record::decode(element.value).map_err(flawed)?;
+            let record = KeyRecord::decode(element.value).map_err(flawed)?;
             if record.key.starts_with(reserved::PREFIX.as_bytes()) {
                 return Ok(());
             }
             let record = store::without_lease(element.value).map_err(flawed)?;
-            Ok::<_, Error>(bucket.put(element.key, &record)?)
+            Ok::<_, SeedError>(bucket.put(element.key, &record)?)
         })?;
         for (sub, (key, value)) in (next_sub..).zip(own) {
             let record = store::put(key.clone(), value.clone(), revision);
@@ -141,8 +141,8 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
     }
 }
 
-fn flaw_at(element: &Element<'_>, flaw: Flaw) -> super::Error {
-    super::Error::Record {
+fn flaw_at(element: &Element<'_>, flaw: Flaw) -> super::DatabaseError {
+    super::DatabaseError::Record {
         bucket: "key",
         at: element.value_at,
         flaw,

@@ -6,7 +6,7 @@ use super::bbolt::{self, PageSource};
 use super::keys::{LiveKeys, ValueAt};
 use crate::pipeline::resolve::{Digest, DigestKey};
 
-pub fn value<S: PageSource + ?Sized>(source: &S, at: ValueAt) -> Result<Bytes, bbolt::Error> {
+pub fn value<S: PageSource + ?Sized>(source: &S, at: ValueAt) -> Result<Bytes, bbolt::BboltError> {
     let mut value = vec![0; as_size(at.bytes.into())];
     source.fill(&mut value, at.offset)?;
     Ok(value.into())
@@ -15,7 +15,7 @@ pub fn value<S: PageSource + ?Sized>(source: &S, at: ValueAt) -> Result<Bytes, b
 /// Reads many values in file order, which is fastest. Nearby values are read together, through a
 /// buffer of 1 MiB or of the longest value.
 #[derive(Debug)]
-pub struct Values<'a, S: ?Sized, T> {
+pub struct ValueReader<'a, S: ?Sized, T> {
     source: &'a S,
     wanted: Vec<(ValueAt, T)>,
     next: usize,
@@ -23,7 +23,7 @@ pub struct Values<'a, S: ?Sized, T> {
     buffer_at: u64,
 }
 
-impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
+impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
     /// Each wanted value has a tag, which is returned with it.
     #[must_use]
     pub fn new(source: &'a S, mut wanted: Vec<(ValueAt, T)>) -> Self {
@@ -37,7 +37,7 @@ impl<'a, S: PageSource + ?Sized, T: Copy> Values<'a, S, T> {
         }
     }
 
-    pub fn next_value(&mut self) -> Result<Option<(T, &[u8])>, bbolt::Error> {
+    pub fn next_value(&mut self) -> Result<Option<(T, &[u8])>, bbolt::BboltError> {
         let Some(&(at, name)) = self.wanted.get(self.next) else {
             return Ok(None);
         };
@@ -78,9 +78,9 @@ pub fn digests<S: PageSource + ?Sized>(
     source: &S,
     keys: &LiveKeys,
     key: &DigestKey,
-) -> Result<Vec<Digest>, bbolt::Error> {
+) -> Result<Vec<Digest>, bbolt::BboltError> {
     let wanted = keys.iter().map(|key| key.value).zip(0_usize..).collect();
-    let mut values = Values::new(source, wanted);
+    let mut values = ValueReader::new(source, wanted);
     let mut digests = vec![Digest::from_bytes([0; 16]); keys.len()];
     while let Some((place, value)) = values.next_value()? {
         digests[place] = key.digest(value);

@@ -77,7 +77,7 @@ pub struct Board {
     /// The report of any source but the learner.
     pub source: watch::Sender<SourceView>,
     /// The learner's figures.
-    pub learner: watch::Sender<learner::View>,
+    pub learner: watch::Sender<learner::LearnerView>,
     /// The way to the standby.
     pub replica: replica::Shown,
     /// Whether the primary's revisions are those of the standby; none if its client URLs are not
@@ -157,7 +157,7 @@ impl Board {
         self.joined.send_replace(None);
         self.standby.send_replace(None);
         self.source.send_replace(SourceView::default());
-        self.learner.send_replace(learner::View::default());
+        self.learner.send_replace(learner::LearnerView::default());
         self.proof
             .send_modify(|proof| *proof = proof.take().map(|_| Proof::default()));
         self.replica.clear();

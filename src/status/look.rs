@@ -130,7 +130,7 @@ impl Page {
         &mut self,
         board: &Board,
         proof: Option<&Proof>,
-        learner: &crate::learner::View,
+        learner: &crate::learner::LearnerView,
         now: Instant,
     ) {
         if self.source.is_raft() {
@@ -146,7 +146,7 @@ impl Page {
         &mut self,
         board: &Board,
         proof: Option<&Proof>,
-        learner: &crate::learner::View,
+        learner: &crate::learner::LearnerView,
         now: Instant,
     ) {
         let age =
@@ -216,7 +216,7 @@ fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
 
 fn raft(
     board: &Board,
-    learner: &crate::learner::View,
+    learner: &crate::learner::LearnerView,
     apply: &View,
     primary: Option<RaftIndex>,
     last_heard_seconds: Option<f64>,
@@ -245,7 +245,7 @@ fn releases(joined: &super::Joined) -> Vec<String> {
 
 fn transport(
     transport: Option<&crate::peer::Transport>,
-    learner: &crate::learner::View,
+    learner: &crate::learner::LearnerView,
 ) -> TransportPage {
     let stats = transport.map(crate::peer::Transport::stats);
     let value = |counter: fn(&crate::peer::Stats) -> u64| stats.map(counter).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use super::board::{Board, Joined};
-use crate::peer::snapshot::Phase;
+use crate::peer::snapshot::TransferPhase;
 use crate::replica::install::Stage;
 
 /// The latest snapshot of the primary, from its first byte to its last key.
@@ -55,10 +55,12 @@ impl SnapshotPage {
         let install = install.filter(|install| install.index == index);
         let stage = match (&install, transfer.as_ref().map(|transfer| &transfer.phase)) {
             (Some(install), _) => install.stage.name().to_owned(),
-            (None, Some(Phase::Failed { why })) => format!("failed: {why}"),
-            (None, Some(Phase::Cancelled(why))) => format!("cancelled: {why}"),
-            (None, Some(Phase::Receiving)) => "receiving".to_owned(),
-            (None, Some(Phase::Held | Phase::Installed) | None) => "received".to_owned(),
+            (None, Some(TransferPhase::Failed { why })) => format!("failed: {why}"),
+            (None, Some(TransferPhase::Cancelled(why))) => format!("cancelled: {why}"),
+            (None, Some(TransferPhase::Receiving)) => "receiving".to_owned(),
+            (None, Some(TransferPhase::Held | TransferPhase::Installed) | None) => {
+                "received".to_owned()
+            }
         };
         let began = install.as_ref().map(|install| install.began);
         let began = began.or(transfer.as_ref().map(|transfer| transfer.began));

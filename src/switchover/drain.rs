@@ -44,7 +44,7 @@ pub(super) async fn drain(
     let (mut standby, _) = clusters.standby().await?;
     let (mut held, _) = clusters.checkpoint(&mut standby).await?;
     if !clusters.remains.data_dirs.is_empty() {
-        let from = replay::From::DataDirs(clusters.remains.data_dirs.clone());
+        let from = replay::ReplayFrom::DataDirs(clusters.remains.data_dirs.clone());
         let report = Box::pin(replay(clusters, from, &held)).await?;
         steps.done(describe("the disks", &held, &report));
         held = clusters.checkpoint(&mut standby).await?.0;
@@ -63,7 +63,7 @@ pub(super) async fn drain(
         );
         Fatal::new(error.exit, message)
     })?;
-    let from = replay::From::Snapshot {
+    let from = replay::ReplayFrom::Snapshot {
         file: fetched.path().to_owned(),
         wal: None,
     };
@@ -113,11 +113,11 @@ pub(super) fn check_survivor(clusters: &Clusters, known: &Known) -> Result<(), F
 
 async fn replay(
     clusters: &Clusters,
-    from: replay::From,
+    from: replay::ReplayFrom,
     held: &Checkpoint,
-) -> Result<replay::Report, Fatal> {
+) -> Result<replay::ReplayReport, Fatal> {
     let releases = held.releases.filter(|span| span.lowest == span.highest);
-    let options = replay::Options {
+    let options = replay::ReplayOptions {
         from,
         primary_version: releases.map(|span| span.lowest),
         primary_cluster: Some(held.primary),
@@ -154,7 +154,7 @@ async fn fetch(primary: &Client, endpoint: &str) -> Result<NamedTempFile, Fatal>
     Ok(file)
 }
 
-fn describe(source: &str, held: &Checkpoint, report: &replay::Report) -> String {
+fn describe(source: &str, held: &Checkpoint, report: &replay::ReplayReport) -> String {
     let (to, revision) = (report.to, report.revision);
     let entries = to.0.saturating_sub(held.index.0);
     let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();

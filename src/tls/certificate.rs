@@ -32,7 +32,7 @@ pub enum Host {
 
 /// Which end of a connection presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum TlsRole {
     Client,
     Server,
 }
@@ -133,7 +133,7 @@ impl fmt::Display for Host {
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for TlsRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Client => "client",

@@ -16,9 +16,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::certificate::Role;
+use super::certificate::TlsRole;
 use super::config::client;
-use super::error::Error;
+use super::error::ConnectionError;
 use super::fault::{Fault, hex};
 use super::files::Material;
 use super::link::Settings;
@@ -57,10 +57,15 @@ impl Ends {
     }
 
     /// Explains a failed handshake. `role` is ours; `found` is the fault in their certificate.
-    pub(super) fn explain(&self, error: io::Error, found: Option<Fault>, role: Role) -> Error {
+    pub(super) fn explain(
+        &self,
+        error: io::Error,
+        found: Option<Fault>,
+        role: TlsRole,
+    ) -> ConnectionError {
         let who = self.who.clone();
         if let Some(fault) = found {
-            return Error::Theirs { who, fault };
+            return ConnectionError::Theirs { who, fault };
         }
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match inner {
@@ -68,33 +73,33 @@ impl Ends {
                 self.refused(*alert, role)
             }
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => match role {
-                Role::Client => Error::PlainServer { who },
-                Role::Server => Error::PlainClient { who },
+                TlsRole::Client => ConnectionError::PlainServer { who },
+                TlsRole::Server => ConnectionError::PlainClient { who },
             },
-            Some(rustls::Error::NoCertificatesPresented) => Error::TheirsMissing { who },
+            Some(rustls::Error::NoCertificatesPresented) => ConnectionError::TheirsMissing { who },
             _ => self.other(error),
         }
     }
 
-    pub(super) fn other(&self, why: io::Error) -> Error {
+    pub(super) fn other(&self, why: io::Error) -> ConnectionError {
         let who = self.who.clone();
-        Error::Other { who, why }
+        ConnectionError::Other { who, why }
     }
 
     /// The other end refused our certificate, and its alert gives little detail.
-    fn refused(&self, alert: AlertDescription, role: Role) -> Error {
+    fn refused(&self, alert: AlertDescription, role: TlsRole) -> ConnectionError {
         let who = self.who.clone();
         let Some((settings, material)) = &self.ours else {
-            return Error::HungUp { who };
+            return ConnectionError::HungUp { who };
         };
         let Some(own) = &material.own else {
             let option = settings.link.options().cert;
-            return Error::OursMissing { who, option };
+            return ConnectionError::OursMissing { who, option };
         };
         let name = own.name.clone();
         match material.check_ours(settings, role, SystemTime::now()) {
-            Some(fault) => Error::Ours { who, name, fault },
-            None => Error::OursNotTrusted {
+            Some(fault) => ConnectionError::Ours { who, name, fault },
+            None => ConnectionError::OursNotTrusted {
                 who,
                 name,
                 alert,
@@ -104,41 +109,45 @@ impl Ends {
     }
 
     /// A server broke off the handshake, with this error.
-    pub(super) async fn broke_off(&self, error: io::Error, found: Option<Fault>) -> Error {
-        let explained = self.explain(error, found, Role::Client);
-        if let (Error::Other { .. }, Some(remote)) = (&explained, self.remote)
+    pub(super) async fn broke_off(
+        &self,
+        error: io::Error,
+        found: Option<Fault>,
+    ) -> ConnectionError {
+        let explained = self.explain(error, found, TlsRole::Client);
+        if let (ConnectionError::Other { .. }, Some(remote)) = (&explained, self.remote)
             && timeout(PATIENCE, speaks_http(remote)).await == Ok(true)
         {
             let who = self.who.clone();
-            return Error::PlainServer { who };
+            return ConnectionError::PlainServer { who };
         }
         explained
     }
 
     /// A server closed the connection before its first response.
-    pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> Error {
+    pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> ConnectionError {
         if let Some(error) = error {
-            let explained = self.explain(error, None, Role::Client);
-            if !matches!(explained, Error::Other { .. }) {
+            let explained = self.explain(error, None, TlsRole::Client);
+            if !matches!(explained, ConnectionError::Other { .. }) {
                 return explained;
             }
         }
         let found = timeout(PATIENCE, self.why_closed(is_grpc)).await;
-        found.ok().flatten().unwrap_or(Error::HungUp {
+        found.ok().flatten().unwrap_or(ConnectionError::HungUp {
             who: self.who.clone(),
         })
     }
 
-    async fn why_closed(&self, is_grpc: bool) -> Option<Error> {
+    async fn why_closed(&self, is_grpc: bool) -> Option<ConnectionError> {
         let who = self.who.clone();
         let Some((settings, material)) = &self.ours else {
             let remote = self.remote?;
             if speaks_tls(remote).await {
-                return Some(Error::TlsServer { who });
+                return Some(ConnectionError::TlsServer { who });
             }
             // Its HTTP/1 response is lost if we keep sending, so ask again.
             let is_peer_port = is_grpc && speaks_only_http1(remote).await;
-            return is_peer_port.then_some(Error::PeerPort { who });
+            return is_peer_port.then_some(ConnectionError::PeerPort { who });
         };
         if let Some(error) = self.refused_again(settings, material).await {
             return Some(error);
@@ -146,8 +155,8 @@ impl Ends {
         let own = material.own.as_ref()?;
         let name = own.name.clone();
         Some(match own.check_address(self.local?).await {
-            Some(fault) => Error::Ours { who, name, fault },
-            None => Error::HungUpOnOurs {
+            Some(fault) => ConnectionError::Ours { who, name, fault },
+            None => ConnectionError::HungUpOnOurs {
                 who,
                 name,
                 serial: hex(&own.certificate.serial),
@@ -157,15 +166,19 @@ impl Ends {
 
     /// The server sends its alert right after the handshake, but the alert is lost if we are
     /// sending. So connect again and only listen.
-    async fn refused_again(&self, settings: &Settings, material: &Arc<Material>) -> Option<Error> {
+    async fn refused_again(
+        &self,
+        settings: &Settings,
+        material: &Arc<Material>,
+    ) -> Option<ConnectionError> {
         let verifier = Arc::new(Verifier::new(Arc::clone(material)));
         let config = client(settings.min_version, material, verifier, None).ok()?;
         let tcp = TcpStream::connect(self.remote?).await.ok()?;
         let connector = TlsConnector::from(Arc::new(config));
         let mut stream = connector.connect(self.host.clone()?, tcp).await.ok()?;
         let error = stream.read_u8().await.err()?;
-        let explained = self.explain(error, None, Role::Client);
-        (!matches!(explained, Error::Other { .. })).then_some(explained)
+        let explained = self.explain(error, None, TlsRole::Client);
+        (!matches!(explained, ConnectionError::Other { .. })).then_some(explained)
     }
 }
 

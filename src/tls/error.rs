@@ -9,7 +9,7 @@ use super::fault::Fault;
 
 /// `who` is the other end, as host and port or as address.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum ConnectionError {
     #[error("cannot resolve {host}: {why}")]
     Unresolved { host: String, why: io::Error },
     #[error("{who}: this looks like a peer port; client URLs usually end in 2379")]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::SystemTime;
 
-use super::certificate::{Host, Role};
+use super::certificate::{Host, TlsRole};
 
 /// Why a certificate is refused. Shown after the name of the certificate: "our certificate
 /// /x/tls.crt expired at ..".
@@ -32,7 +32,7 @@ pub enum Fault {
     )]
     WrongAddress { seen: IpAddr, named: Vec<Host> },
     #[error("is not for a {role}: issue one with {role}Auth in its extended key usage")]
-    WrongUsage { role: Role },
+    WrongUsage { role: TlsRole },
     #[error("is revoked: its serial number {} is in {list}", hex(serial))]
     Revoked { serial: Vec<u8>, list: String },
     #[error("is for {found}, and {option} lets in only {}", allowed.join(", "))]

@@ -17,7 +17,7 @@ use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum FilesError {
     #[error("read {option} {}: {source}", shown(path))]
     Read {
         option: &'static str,
@@ -56,7 +56,7 @@ pub(super) struct Own {
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Material {
-    pub(super) fn of(settings: &Settings, files: &Files) -> Result<Self, Error> {
+    pub(super) fn of(settings: &Settings, files: &PemFiles) -> Result<Self, FilesError> {
         let mut dated = Vec::new();
         let own = match (&settings.pair, &files.cert, &files.key) {
             (Some(pair), Some(cert), Some(key)) => {
@@ -83,15 +83,15 @@ impl Material {
     }
 }
 
-pub(super) struct Files {
+pub(super) struct PemFiles {
     cert: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
     trusted_ca: Option<Vec<u8>>,
     revoked: Option<Vec<u8>>,
 }
 
-impl Files {
-    pub(super) fn read(settings: &Settings) -> Result<Self, Error> {
+impl PemFiles {
+    pub(super) fn read(settings: &Settings) -> Result<Self, FilesError> {
         let options = settings.link.options();
         let read = |option, path: Option<&PathBuf>| path.map(|path| read(option, path)).transpose();
         let pair = settings.pair.as_ref();
@@ -117,9 +117,9 @@ impl Files {
 
 const REVOKED: &str = "--peer-crl-file";
 
-fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, Error> {
+fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
     use std::io::Read as _;
-    let failed = |source| Error::Read {
+    let failed = |source| FilesError::Read {
         option,
         path: path.to_owned(),
         source,
@@ -143,8 +143,8 @@ pub fn shown(path: &Path) -> String {
 }
 
 /// `why` must not quote the file, which may contain a key.
-fn content(option: &'static str, path: &Path, why: impl Into<String>) -> Error {
-    Error::Content {
+fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesError {
+    FilesError::Content {
         option,
         path: path.to_owned(),
         why: why.into(),
@@ -180,7 +180,7 @@ fn certificates(
     option: &'static str,
     path: &Path,
     bytes: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, Error> {
+) -> Result<Vec<CertificateDer<'static>>, FilesError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
     let found = found.map_err(|error| content(option, path, malformed(&error)))?;
     if found.is_empty() {
@@ -199,8 +199,8 @@ fn named<'a>(
 
 impl Own {
     /// A self-signed certificate, for peers that do not verify it.
-    pub(super) fn generate(link: Link) -> Result<Self, Error> {
-        let failed = |why: String| Error::Generate { link, why };
+    pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
+        let failed = |why: String| FilesError::Generate { link, why };
         let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);
         let made = made.map_err(|error| failed(error.to_string()))?;
         let der = made.cert.der().clone();
@@ -221,7 +221,7 @@ impl Own {
         name: String,
         chain: Vec<CertificateDer<'static>>,
         key: &[u8],
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, FilesError> {
         let options = link.options();
         let certificate = chain.first().and_then(Certificate::read);
         let certificate = certificate
@@ -232,11 +232,11 @@ impl Own {
         })?;
         let key = key::certified(chain, key).map_err(|error| {
             let why = match error {
-                key::Error::Mismatch => {
+                key::KeyError::Mismatch => {
                     let (option, path) = (options.cert, pair.cert.display());
                     format!("it is not the key of {option} {path}")
                 }
-                key::Error::Unsupported => error.to_string(),
+                key::KeyError::Unsupported => error.to_string(),
             };
             content(options.key, &pair.key, why)
         })?;
@@ -253,7 +253,7 @@ fn trust(
     path: &Path,
     roots: Vec<CertificateDer<'static>>,
     revoked: Option<&[u8]>,
-) -> Result<Trust, Error> {
+) -> Result<Trust, FilesError> {
     let option = settings.link.options().trusted_ca;
     // A bundle may hold some that are of no use here.
     let malformed = roots
@@ -287,7 +287,7 @@ fn trust(
 }
 
 /// Serial numbers in revocation lists, which may be in PEM or not.
-fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
+fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, FilesError> {
     let lists: Result<Vec<_>, _> =
         CertificateRevocationListDer::pem_slice_iter(&separated(bytes)).collect();
     let mut lists = lists.map_err(|error| content(REVOKED, path, malformed(&error)))?;

@@ -6,10 +6,10 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::certificate::Role;
+use super::certificate::TlsRole;
 use super::config::{client, server};
 use super::ends::Ends;
-use super::error::Error;
+use super::error::ConnectionError;
 use super::store::Tls;
 use super::verifier::Verifier;
 
@@ -21,11 +21,11 @@ impl Tls {
         host: &str,
         who: &str,
         protocol: Option<&[u8]>,
-    ) -> Result<(TlsStream<TcpStream>, Ends), Error> {
+    ) -> Result<(TlsStream<TcpStream>, Ends), ConnectionError> {
         let material = self.current().await;
         let host = self.settings.server_name.as_deref().unwrap_or(host);
-        let host =
-            ServerName::try_from(host.to_owned()).map_err(|_| Error::NoHost(host.to_owned()))?;
+        let host = ServerName::try_from(host.to_owned())
+            .map_err(|_| ConnectionError::NoHost(host.to_owned()))?;
         let verifier = Arc::new(Verifier::new(Arc::clone(&material)));
         let config = client(
             self.settings.min_version,
@@ -49,7 +49,7 @@ impl Tls {
         &self,
         tcp: TcpStream,
         who: &str,
-    ) -> Result<TlsStream<TcpStream>, Error> {
+    ) -> Result<TlsStream<TcpStream>, ConnectionError> {
         let material = self.current().await;
         let verifier = Arc::new(Verifier::new(Arc::clone(&material)));
         let config = server(self.settings.min_version, &material, Arc::clone(&verifier));
@@ -58,7 +58,7 @@ impl Tls {
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;
         match TlsAcceptor::from(Arc::new(config)).accept(tcp).await {
             Ok(stream) => Ok(stream.into()),
-            Err(error) => Err(ends.explain(error, verifier.found(), Role::Server)),
+            Err(error) => Err(ends.explain(error, verifier.found(), TlsRole::Server)),
         }
     }
 }

@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Error, Stream, Target, Tls, UrlError};
+use super::{ConnectionError, Stream, Target, Tls, UrlError};
 
 /// Largest read from a connection; also bounds the head of a response.
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
@@ -23,7 +23,7 @@ pub enum HttpError {
     #[error(transparent)]
     Url(#[from] UrlError),
     #[error(transparent)]
-    Connect(#[from] Error),
+    Connect(#[from] ConnectionError),
     /// The connection broke, or does not carry HTTP.
     #[error("the request failed")]
     Exchange(#[from] hyper::Error),

@@ -15,7 +15,7 @@ use x509_parser::prelude::FromDer as _;
 use super::provider;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(super) enum KeyError {
     #[error("it is not an RSA (2048 to 4096 bits), P-256, P-384, P-521 or Ed25519 key")]
     Unsupported,
     #[error("it is not the key of the certificate")]
@@ -26,17 +26,17 @@ pub(super) enum Error {
 pub(super) fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<CertifiedKey, Error> {
+) -> Result<CertifiedKey, KeyError> {
     let key = match provider().key_provider.load_private_key(key.clone_key()) {
         Ok(key) => key,
-        Err(_) => Arc::new(P521::read(key.secret_der()).ok_or(Error::Unsupported)?),
+        Err(_) => Arc::new(P521::read(key.secret_der()).ok_or(KeyError::Unsupported)?),
     };
-    let public = key.public_key().ok_or(Error::Unsupported)?;
+    let public = key.public_key().ok_or(KeyError::Unsupported)?;
     let leaf = chain
         .first()
         .and_then(|der| X509Certificate::from_der(der).ok());
     if leaf.is_none_or(|(_, leaf)| leaf.public_key().raw != public.as_ref()) {
-        return Err(Error::Mismatch);
+        return Err(KeyError::Mismatch);
     }
     Ok(CertifiedKey::new(chain, key))
 }

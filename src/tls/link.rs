@@ -16,7 +16,7 @@ pub enum Link {
 
 /// The names of a link's options, for messages.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct OptionNames {
     pub cert: &'static str,
     pub key: &'static str,
     pub trusted_ca: &'static str,
@@ -35,27 +35,27 @@ impl Link {
     }
 
     #[must_use]
-    pub fn options(self) -> Options {
+    pub fn options(self) -> OptionNames {
         match self {
-            Self::Peer => Options {
+            Self::Peer => OptionNames {
                 cert: "--peer-cert-file",
                 key: "--peer-key-file",
                 trusted_ca: "--peer-trusted-ca-file",
                 skip_verify: "--peer-insecure-skip-tls-verify",
             },
-            Self::Primary => Options {
+            Self::Primary => OptionNames {
                 cert: "--primary-cert",
                 key: "--primary-key",
                 trusted_ca: "--primary-cacert",
                 skip_verify: "--primary-insecure-skip-tls-verify",
             },
-            Self::Standby => Options {
+            Self::Standby => OptionNames {
                 cert: "--standby-cert",
                 key: "--standby-key",
                 trusted_ca: "--standby-cacert",
                 skip_verify: "--standby-insecure-skip-tls-verify",
             },
-            Self::Status => Options {
+            Self::Status => OptionNames {
                 cert: "--status-cert-file",
                 key: "--status-key-file",
                 trusted_ca: "--status-trusted-ca-file",

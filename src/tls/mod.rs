@@ -3,7 +3,7 @@
 //! ```text
 //! files --> Material (our certificate, whom we trust) --> one handshake --> Stream
 //!   ^                                                          |
-//!   +-- read again when they change (Tls)                      +--> Error: what is wrong, in words
+//!   +-- read again when they change (Tls)                      +--> ConnectionError
 //! ```
 //!
 //! Deliberately absent: session resumption, and the system's CAs (trust is always explicit).
@@ -28,11 +28,11 @@ mod trust;
 mod verifier;
 mod x509;
 
-pub use error::Error;
-pub use files::{Error as FilesError, shown as shown_path};
+pub use error::ConnectionError;
+pub use files::{FilesError, shown as shown_path};
 pub use link::{Link, MinVersion, Pair, Settings};
 pub use port::Port;
-pub use store::{Alarm, Tls, View};
+pub use store::{Alarm, Tls, TlsView};
 pub use stream::{Refusal, Stream};
 pub use target::{Target, UrlError};
 

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use rustls::pki_types::ServerName;
 use tokio::net::lookup_host;
 
-use super::certificate::{Host, Role};
+use super::certificate::{Host, TlsRole};
 use super::fault::Fault;
 use super::files::{Material, Own};
 use super::link::Settings;
@@ -22,7 +22,7 @@ impl Tls {
         let material = self.current().await;
         let own = material.own.as_ref()?;
         let now = SystemTime::now();
-        let fault = [Role::Client, Role::Server]
+        let fault = [TlsRole::Client, TlsRole::Server]
             .into_iter()
             .find_map(|role| material.check_ours(&self.settings, role, now));
         let fault = match (fault, seen_at) {
@@ -38,15 +38,15 @@ impl Material {
     pub(super) fn check_ours(
         &self,
         settings: &Settings,
-        role: Role,
+        role: TlsRole,
         now: SystemTime,
     ) -> Option<Fault> {
         let (own, trust) = (self.own.as_ref()?, self.trust.as_ref()?);
         let host = settings.our_host.as_deref().map(ServerName::try_from);
         let presenter = match (role, &host) {
-            (Role::Client, _) => Presenter::Client,
-            (Role::Server, Some(Ok(host))) => Presenter::Server(host),
-            (Role::Server, _) => return None,
+            (TlsRole::Client, _) => Presenter::Client,
+            (TlsRole::Server, Some(Ok(host))) => Presenter::Server(host),
+            (TlsRole::Server, _) => return None,
         };
         let fault = trust.check(&own.key.cert, presenter, now).err()?;
         (!matches!(fault, Fault::UnknownCa { .. } | Fault::Ca { .. })).then_some(fault)

@@ -113,7 +113,7 @@ impl Port {
             };
             match accepted {
                 Ok((tcp, address)) => {
-                    if let Some(place) = Place::take(&self, address.ip()) {
+                    if let Some(place) = ConnectionSlot::take(&self, address.ip()) {
                         tasks.spawn(place.serve(tcp, service.clone(), ended.clone()));
                     } else {
                         self.refused.fetch_add(1, Ordering::Relaxed);
@@ -144,12 +144,12 @@ impl Port {
 }
 
 /// Counts against the connection limit until dropped.
-struct Place {
+struct ConnectionSlot {
     port: Arc<Port>,
     address: IpAddr,
 }
 
-impl Place {
+impl ConnectionSlot {
     /// None if there are too many connections, in all or from this address: one that floods us
     /// must not keep the others out.
     fn take(port: &Arc<Port>, address: IpAddr) -> Option<Self> {
@@ -196,7 +196,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = lock(&self.port.open);
         let left = open.get(&self.address).copied().unwrap_or(0);

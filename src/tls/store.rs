@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use super::fault::{Fault, shown};
-use super::files::{Error, Files, Material, Own};
+use super::files::{FilesError, Material, Own, PemFiles};
 use super::link::{Link, Settings};
 
 /// The certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub(super) settings: Arc<Settings>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<TlsState>>,
 }
 
 #[derive(Debug)]
-struct State {
+struct TlsState {
     material: Arc<Material>,
     digest: u128,
     read_at: Instant,
@@ -32,7 +32,7 @@ struct State {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct TlsView {
     pub link: Link,
     /// Whether certificates of the other end are verified.
     pub is_verified: bool,
@@ -58,13 +58,13 @@ const REPLACING: Duration = Duration::from_secs(3);
 
 impl Tls {
     /// Reads the files of a link for the first time. Certificates may have expired.
-    pub fn load(settings: Settings) -> Result<Self, Error> {
-        let files = Files::read(&settings)?;
+    pub fn load(settings: Settings) -> Result<Self, FilesError> {
+        let files = PemFiles::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
         if settings.link == Link::Peer && material.own.is_none() {
             material.own = Some(Own::generate(settings.link)?);
         }
-        let state = State {
+        let state = TlsState {
             material: Arc::new(material),
             digest: files.digest(),
             read_at: Instant::now(),
@@ -76,7 +76,7 @@ impl Tls {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, TlsState> {
         // Holders only assign fields, so poisoning is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -92,7 +92,7 @@ impl Tls {
     }
 
     fn read_again(&self) {
-        let files = Files::read(&self.settings);
+        let files = PemFiles::read(&self.settings);
         let mut state = self.state();
         state.read_at = Instant::now();
         let unusable = self.replace(&mut state, files).err();
@@ -101,7 +101,11 @@ impl Tls {
     }
 
     /// Switches to the new files, or says why they are unusable.
-    fn replace(&self, state: &mut State, files: Result<Files, Error>) -> Result<(), String> {
+    fn replace(
+        &self,
+        state: &mut TlsState,
+        files: Result<PemFiles, FilesError>,
+    ) -> Result<(), String> {
         let files = files.map_err(|error| error.to_string())?;
         if files.digest() == state.digest {
             return Ok(());
@@ -146,7 +150,7 @@ impl Tls {
     }
 
     #[must_use]
-    pub fn view(&self, now: SystemTime) -> View {
+    pub fn view(&self, now: SystemTime) -> TlsView {
         let state = self.state();
         let unusable = state.unusable.as_ref();
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACING);
@@ -154,7 +158,7 @@ impl Tls {
             is_late: false,
             text: format!("the new certificates are not used: {why}"),
         });
-        View {
+        TlsView {
             link: self.settings.link,
             is_verified: state.material.trust.is_some(),
             expires: state.material.expires(),

@@ -14,7 +14,7 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use super::ends::Ends;
-use super::error::Error;
+use super::error::ConnectionError;
 use super::probe::{ALERT, HANDSHAKE};
 use super::store::Tls;
 use super::target::Target;
@@ -41,7 +41,7 @@ type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 enum Beginning {
     Over,
     Waiting(Box<Ends>),
-    Asking(Pin<Box<dyn Future<Output = Error> + Send>>),
+    Asking(Pin<Box<dyn Future<Output = ConnectionError> + Send>>),
 }
 
 impl Stream {
@@ -67,15 +67,15 @@ impl Stream {
         target: &Target,
         tls: Option<&Tls>,
         protocol: Option<&[u8]>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, ConnectionError> {
         let who = target.authority();
         let unreachable = |why| {
             let who = who.to_owned();
-            Error::Unreachable { who, why }
+            ConnectionError::Unreachable { who, why }
         };
         let addresses = lookup_host((target.host.as_str(), target.port)).await;
         let addresses: Vec<_> = addresses
-            .map_err(|why| Error::Unresolved {
+            .map_err(|why| ConnectionError::Unresolved {
                 host: target.host.clone(),
                 why,
             })?
@@ -92,7 +92,7 @@ impl Stream {
                 let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
                 (Either::Right(Box::new(stream)), ends)
             }
-            (true, None) => return Err(Error::NotSetUp(who.to_owned())),
+            (true, None) => return Err(ConnectionError::NotSetUp(who.to_owned())),
         };
         let beginning = Beginning::Waiting(Box::new(ends));
         let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
@@ -109,10 +109,10 @@ impl Stream {
         tcp: TcpStream,
         who: &str,
         tls: Option<&Tls>,
-    ) -> Result<Option<Self>, Error> {
+    ) -> Result<Option<Self>, ConnectionError> {
         let broken = |why| {
             let who = who.to_owned();
-            Error::Other { who, why }
+            ConnectionError::Other { who, why }
         };
         set_up(&tcp).map_err(broken)?;
         let mut first = [0];
@@ -123,7 +123,7 @@ impl Stream {
             Some(tls) => Either::Right(Box::new(tls.accept(tcp, who).await?)),
             None if first == [HANDSHAKE] => {
                 let who = who.to_owned();
-                return Err(Error::TlsClient { who });
+                return Err(ConnectionError::TlsClient { who });
             }
             None => Either::Left(tcp),
         };
@@ -223,7 +223,9 @@ impl AsyncRead for Stream {
             && let Some(who) = this.grpc_server.take()
         {
             // An HTTP/1 response, as peer ports send.
-            let _known = this.refusal.set(Error::PeerPort { who }.to_string());
+            let _known = this
+                .refusal
+                .set(ConnectionError::PeerPort { who }.to_string());
         }
         let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
         if first.is_some() && !is_alert {

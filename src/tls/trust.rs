@@ -10,9 +10,9 @@ use std::time::SystemTime;
 
 use rustls::pki_types::{CertificateDer, ServerName};
 
-use super::certificate::{Certificate, Role};
+use super::certificate::{Certificate, TlsRole};
 use super::fault::Fault;
-use super::x509::{self, Parsed, Rules};
+use super::x509::{self, ChainRules, Parsed};
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -54,12 +54,12 @@ impl Trust {
             .iter()
             .filter_map(|der| Parsed::new(der))
             .collect();
-        let rules = Rules {
+        let rules = ChainRules {
             roots: &roots,
             trusted: &self.trusted,
             role: match presenter {
-                Presenter::Client => Role::Client,
-                Presenter::Server(_) => Role::Server,
+                Presenter::Client => TlsRole::Client,
+                Presenter::Server(_) => TlsRole::Server,
             },
             now,
         };

@@ -12,7 +12,7 @@ use etcd_client::{
 };
 use etcd_syncer::pipeline::resolve::{DigestKey, Login, Password, PrimaryState, Rules, Settings};
 use etcd_syncer::snapshot::{
-    Contents, DbFile, Error, FileError, Form, check_hash, digests, read, value,
+    Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
 };
 
 use crate::fast::snapshot::compare::{assert_equal, elements};
@@ -349,7 +349,7 @@ async fn check(version: Version) -> Result<()> {
     assert!(matches!(in_use, FileError::InUse(_)), "{in_use}");
     cluster.stop(0).await?;
 
-    for (path, form) in [(saved, Form::Saved), (database, Form::Plain)] {
+    for (path, form) in [(saved, FileForm::Saved), (database, FileForm::Plain)] {
         let file = DbFile::open(&path)?;
         assert_eq!(check_hash(&file)?, form);
         let contents = read(&file)?;
@@ -372,7 +372,7 @@ async fn check(version: Version) -> Result<()> {
         assert_eq!(judge.hash_kv(), answers.hash_kv);
         assert_eq!(elements(&bytes), judge);
         assert_equal(&contents, &bytes, &judge.keyspace());
-        if form == Form::Saved {
+        if form == FileForm::Saved {
             assert_damage_is_found(&bytes, &contents)?;
         }
     }
@@ -386,19 +386,19 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     let mut changed = saved.to_vec();
     changed[saved.len() / 2] ^= 1;
     let error = check_hash(changed.as_slice()).err().context("changed")?;
-    assert!(matches!(error, Error::HashMismatch), "{error}");
+    assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
 
     let without_hash = &saved[..saved.len() - 32];
-    assert_eq!(check_hash(without_hash)?, Form::Plain);
+    assert_eq!(check_hash(without_hash)?, FileForm::Plain);
     assert_eq!(read(without_hash)?.revision, contents.revision);
     let cut_hash = &saved[..saved.len() - 5];
     let error = check_hash(cut_hash).err().context("half a hash")?;
-    assert!(matches!(error, Error::OddLength(_)), "{error}");
+    assert!(matches!(error, DatabaseError::OddLength(_)), "{error}");
     let truncated = &saved[..saved.len() - 4096];
     let error = read(truncated).err().context("a page is missing")?;
     assert!(error.to_string().contains("cut short"), "{error}");
     let error = check_hash(truncated).err().context("a page is missing")?;
-    assert!(matches!(error, Error::HashMismatch), "{error}");
+    assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::etcd::member::Member;
 use crate::etcd::secret::Secret;
 use crate::exit::with_causes;
 use crate::pipeline::resolve::{Login, Password, Permission, User};
-use crate::snapshot::{self, Contents, DbFile, Form, LiveKey};
+use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -44,7 +44,7 @@ pub(super) struct Item {
 pub(super) struct Opened {
     pub(super) path: PathBuf,
     pub(super) file: DbFile,
-    pub(super) form: Form,
+    pub(super) form: FileForm,
     pub(super) contents: Contents,
 }
 
@@ -58,8 +58,8 @@ impl Opened {
         };
         let file = DbFile::open(&path).map_err(|error| with_causes(&error))?;
         let failed =
-            |error: snapshot::Error| format!("{}: {}", path.display(), with_causes(&error));
-        let form = Form::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
+            |error: snapshot::DatabaseError| format!("{}: {}", path.display(), with_causes(&error));
+        let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
         // The structure first: it says what is missing of a file that is cut short.
         let contents = snapshot::read(&file).map_err(failed)?;
         if !skip_hash_check {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Stop;
 use super::items::{self, Fields, Opened, Show};
-use crate::snapshot::{self, Form};
+use crate::snapshot::{self, FileForm};
 
 /// Options of `dump snapshot`.
 #[derive(Debug, clap::Args)]
@@ -51,9 +51,9 @@ fn file(opened: &Opened, hash_was_skipped: bool) -> Fields {
     let size = snapshot::bbolt::PageSource::size(&opened.file);
     let after = opened.form.content_bytes(size) - meta.database_bytes();
     let hash = match opened.form {
-        Form::Plain => "none",
-        Form::Saved if hash_was_skipped => "not checked",
-        Form::Saved => "matches",
+        FileForm::Plain => "none",
+        FileForm::Saved if hash_was_skipped => "not checked",
+        FileForm::Saved => "matches",
     };
     items::fields(json!({
         "path": opened.path.display().to_string(),

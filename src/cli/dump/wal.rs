@@ -10,7 +10,7 @@ use super::items::{Fields, Opened};
 use super::lines::{Lines, Listing};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::version::Version;
-use crate::etcd::wal::{self, Directory, End, Wal};
+use crate::etcd::wal::{self, Directory, Wal, WalEnd};
 use crate::learner::{Membership, conf_state_to_raft};
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings,
@@ -62,8 +62,8 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     }
     lines.finish()?;
     match wal.end() {
-        End::Clean | End::Torn { .. } => Ok(()),
-        End::Suspect { .. } => Err(Stop::Input(format!(
+        WalEnd::Clean | WalEnd::Torn { .. } => Ok(()),
+        WalEnd::Suspect { .. } => Err(Stop::Input(format!(
             "{}: what follows the last entry shown cannot be read: {}",
             args.dir.display(),
             end(wal.end())
@@ -138,7 +138,7 @@ fn from_database(
     compared: Compared,
 ) -> Result<Effects, String> {
     let Opened { file, contents, .. } = Opened::read(path, false)?;
-    let failed = |error: snapshot::bbolt::Error| format!("{}: {error}", path.display());
+    let failed = |error: snapshot::bbolt::BboltError| format!("{}: {error}", path.display());
     settings.voters = match &contents.raft.conf_state {
         Some(state) => state.voters.len(),
         None => {
@@ -212,15 +212,15 @@ fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
     summary
 }
 
-fn end(end: &End) -> String {
+fn end(end: &WalEnd) -> String {
     match end {
-        End::Clean => "clean".to_owned(),
-        End::Torn {
+        WalEnd::Clean => "clean".to_owned(),
+        WalEnd::Torn {
             file,
             offset,
             problem,
         } => format!("interrupted write in {file}, offset {offset}: {problem}"),
-        End::Suspect {
+        WalEnd::Suspect {
             file,
             offset,
             problem,

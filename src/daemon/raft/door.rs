@@ -44,11 +44,11 @@ impl Door {
         peers: &Peers,
         socket: TcpSocket,
     ) -> (Self, mpsc::Receiver<Inbound>) {
-        let (transport, inbox) = Transport::new(peer::Config {
+        let (transport, inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
             spool: Some(config.data_dir.join("spool")),
             snapshot_bytes_max: config.snapshot_bytes_max,
-            ..peer::Config::default()
+            ..peer::TransportConfig::default()
         });
         let door = Self {
             transport,

@@ -9,8 +9,8 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::learner::{self, NewHistory};
 use crate::ledger::checkpoint::{self, Checkpoint};
-use crate::peer::former::{self, Former};
-use crate::peer::join::Found;
+use crate::peer::former::{self, MemberHistory};
+use crate::peer::join::Enrollment;
 use crate::status::Phase;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,7 +25,7 @@ impl App {
     /// If it has another one, and the standby is to stay as it is.
     pub(super) async fn has_new_history(
         &self,
-        joined: &Found,
+        joined: &Enrollment,
         checkpoint: &Checkpoint,
     ) -> Result<Option<bool>, Fatal> {
         let (us, before) = (joined.identity.us, checkpoint.member);
@@ -52,14 +52,14 @@ impl App {
         match why {
             None => Ok(Some(false)),
             Some(why) if self.turn.config.on_new_history == OnNewHistory::Halt => {
-                let message = learner::Error::from(why);
+                let message = learner::LearnerError::from(why);
                 Err(Fatal::new(Exit::ForeignCheckpoint, message))
             }
             Some(why) => self.turn.copy_from_now_on(&why).await.map(|()| Some(true)),
         }
     }
 
-    async fn ask_about(&self, joined: &Found, former: MemberId) -> Former {
+    async fn ask_about(&self, joined: &Enrollment, former: MemberId) -> MemberHistory {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         let tls = self.peers.tls.as_ref();
         loop {

@@ -16,8 +16,8 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::session::Session;
 use crate::exit::{Exit, Fatal};
-use crate::learner::End;
-use crate::peer::join::{self, Found, Lookup};
+use crate::learner::LearnerEnd;
+use crate::peer::join::{self, Enrollment, Lookup};
 use crate::peer::{Transport, members};
 use crate::replica::ContactError;
 use crate::status::Phase;
@@ -34,7 +34,7 @@ pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallibl
         let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
         let found = match join::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await {
             Ok(Lookup::Found(found)) => Some(found),
-            Err(join::Error::Voter { found, .. }) => Some(*found),
+            Err(join::JoinError::Voter { found, .. }) => Some(*found),
             // Whoever has the lock says what is wrong.
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
@@ -59,13 +59,13 @@ pub(super) async fn removed(config: &Config, transport: &Transport, why: String)
     let commands = Box::pin(commands(config, transport)).await;
     Fatal::new(
         Exit::Removed,
-        commands.complete(&End::Removed(why).to_string()),
+        commands.complete(&LearnerEnd::Removed(why).to_string()),
     )
 }
 
 impl App {
     /// Waits until the primary lists us, as a learner or as a voter; none if told to stop.
-    pub(super) async fn join(&self) -> Result<Option<Found>, Fatal> {
+    pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
             let lookup = join::find_self(
@@ -103,7 +103,7 @@ impl App {
                         None => return Ok(None),
                     }
                 }
-                Err(join::Error::Voter { found, .. }) => return Ok(Some(*found)),
+                Err(join::JoinError::Voter { found, .. }) => return Ok(Some(*found)),
                 Err(error) => match join_exit(&error) {
                     Some(exit) => return Err(Fatal::new(exit, error)),
                     None => error.to_string(),
@@ -135,7 +135,7 @@ impl App {
     }
 
     /// Refuses a standby that has a URL of the primary: it may not let us in to say who it is.
-    pub(super) fn check_other_urls(&self, joined: &Found) -> Result<(), Fatal> {
+    pub(super) fn check_other_urls(&self, joined: &Enrollment) -> Result<(), Fatal> {
         let theirs = joined.members.iter().flat_map(|member| &member.client_urls);
         match in_both(&self.turn.config.standby.endpoints, theirs) {
             Some(_) => {
@@ -232,19 +232,19 @@ pub(super) async fn unless_primary(config: &Config, peers: &Peers, refused: Fata
 }
 
 /// The code with which an error of joining ends the process; none if waiting can help.
-fn join_exit(error: &join::Error) -> Option<Exit> {
+fn join_exit(error: &join::JoinError) -> Option<Exit> {
     match error {
-        join::Error::NoUrls => Some(Exit::Usage),
-        join::Error::DifferentClusters { .. } => Some(Exit::ClusterMismatch),
-        join::Error::RunningMember { .. }
-        | join::Error::Voter { .. }
-        | join::Error::Ambiguous { .. } => Some(Exit::NotALearner),
+        join::JoinError::NoUrls => Some(Exit::Usage),
+        join::JoinError::DifferentClusters { .. } => Some(Exit::ClusterMismatch),
+        join::JoinError::RunningMember { .. }
+        | join::JoinError::Voter { .. }
+        | join::JoinError::Ambiguous { .. } => Some(Exit::NotALearner),
         // If nobody can be reached, somebody may be later. If everybody answers, and not as a
         // member does, the URLs are wrong: client URLs, for example.
-        join::Error::NoAnswer(causes) => causes
+        join::JoinError::NoAnswer(causes) => causes
             .0
             .iter()
-            .all(|(_, cause)| !matches!(cause, members::Error::Http(_)))
+            .all(|(_, cause)| !matches!(cause, members::FetchError::Http(_)))
             .then_some(Exit::NotAPeer),
     }
 }

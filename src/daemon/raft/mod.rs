@@ -97,7 +97,7 @@ impl App {
         exit
     }
 
-    async fn try_claim(&self, joined: &join::Found, rules: Rules) -> Claimed {
+    async fn try_claim(&self, joined: &join::Enrollment, rules: Rules) -> Claimed {
         self.check_other_urls(joined)?;
         let found = loop {
             let Some(found) = self.turn.search(joined.identity.cluster, rules).await? else {
@@ -114,7 +114,7 @@ impl App {
     }
 
     /// We, as checkpoints are to name us, and where the other replicas are.
-    fn holder_among(&self, joined: &join::Found) -> Holder {
+    fn holder_among(&self, joined: &join::Enrollment) -> Holder {
         let mut members = joined.members.iter();
         let us = members.find(|member| member.id == joined.identity.us);
         let ours = self.peers.advertise.as_str();

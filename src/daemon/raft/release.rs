@@ -11,7 +11,7 @@ use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 use crate::learner;
 use crate::peer::Transport;
-use crate::peer::join::Found;
+use crate::peer::join::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
 use crate::pipeline::{Answer, Judge, Seen, Span, Started};
 
@@ -26,7 +26,7 @@ pub(super) struct Release {
 #[derive(Clone, Debug)]
 pub(super) struct Asking {
     pub(super) transport: Transport,
-    pub(super) learner: watch::Receiver<learner::View>,
+    pub(super) learner: watch::Receiver<learner::LearnerView>,
 }
 
 /// Time between two looks at what the members run, for the log.
@@ -43,7 +43,7 @@ const ANSWERS_MAX: usize = 1_000;
 
 impl Release {
     /// What was found when we joined.
-    pub(super) fn of(found: &Found) -> Result<Self, Fatal> {
+    pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
             let message = "no member of the primary says which release of etcd it runs";
             return Err(Fatal::new(Exit::Failed, message));

@@ -71,7 +71,7 @@ impl App {
         if let Some(why) = self.turn.superseded(&mut replica, &halt).await {
             return Ok(self.halted(why).await);
         }
-        if let learner::End::Raft(learner::Error::NewHistory(why)) = end {
+        if let learner::LearnerEnd::Raft(learner::LearnerError::NewHistory(why)) = end {
             if self.turn.config.on_new_history == OnNewHistory::Copy {
                 return Err(self.turn.copy_from_next_start_on(&why).await);
             }

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::Transport;
-use crate::peer::join::{self, Found};
+use crate::peer::join::{self, Enrollment};
 use crate::status::{Board, Joined, Phase};
 
 /// Somebody who promoted it by mistake and undoes it at once should not find it gone.
@@ -125,9 +125,9 @@ pub(super) async fn stay(
     stop: &CancellationToken,
 ) -> Result<Exit, Fatal> {
     transport.set_muted(true);
-    let why = transport.identity().map(|identity| join::Error::Voter {
+    let why = transport.identity().map(|identity| join::JoinError::Voter {
         url: config.url(),
-        found: Box::new(Found {
+        found: Box::new(Enrollment {
             identity,
             members: transport.members(),
             versions: None,
@@ -148,7 +148,7 @@ pub(super) async fn stay(
 
 impl App {
     /// The same for a process that has not joined yet.
-    pub(super) async fn join_as_voter(&self, found: Found) -> Result<Exit, Fatal> {
+    pub(super) async fn join_as_voter(&self, found: Enrollment) -> Result<Exit, Fatal> {
         self.turn.board.joined.send_replace(Some(Joined {
             primary: found.identity.cluster,
             member: found.identity.us,

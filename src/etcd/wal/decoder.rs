@@ -4,10 +4,10 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 
-use super::error::Problem;
+use super::error::RecordProblem;
 use super::frame::{LENGTH_BYTES, Length, lacks_a_sector};
 use super::reading::{Segment, read_up_to};
-use super::record::{CRC, Record, envelope};
+use super::record::{CRC, WalRecord, envelope};
 
 /// The longest record that is read: more than members can send to each other in one message.
 ///
@@ -24,36 +24,36 @@ pub(super) struct Decoder<R> {
 }
 
 #[derive(Debug)]
-pub(super) enum Step {
-    Record(Record),
+pub(super) enum Decoded {
+    Record(WalRecord),
     /// The file ends after a record.
     Eof,
     /// A length of zero: nothing was written from here on, or so it looks.
     Zero,
-    Flaw(Flaw),
+    Flaw(BadRecord),
 }
 
 /// Why a record cannot be used.
 #[derive(Debug)]
-pub(super) struct Flaw {
-    pub(super) problem: Problem,
+pub(super) struct BadRecord {
+    pub(super) problem: RecordProblem,
     /// True if an interrupted write can explain it.
     pub(super) torn: bool,
     /// The checksum that the record names, if that much can be read.
     pub(super) stated: Option<u32>,
 }
 
-impl Flaw {
-    fn torn(problem: Problem) -> Step {
-        Step::Flaw(Self {
+impl BadRecord {
+    fn torn(problem: RecordProblem) -> Decoded {
+        Decoded::Flaw(Self {
             problem,
             torn: true,
             stated: None,
         })
     }
 
-    fn damage(problem: Problem) -> Step {
-        Step::Flaw(Self {
+    fn damage(problem: RecordProblem) -> Decoded {
+        Decoded::Flaw(Self {
             problem,
             torn: false,
             stated: None,
@@ -71,31 +71,31 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Only a [`Step::Record`] guarantees that the decoder stands at the next frame.
-    pub(super) fn next(&mut self) -> io::Result<Step> {
+    /// Only a [`Decoded::Record`] guarantees that the decoder stands at the next frame.
+    pub(super) fn next(&mut self) -> io::Result<Decoded> {
         let left = self.segment.length.saturating_sub(self.offset);
         let head = read_up_to(&mut self.segment.reader, LENGTH_BYTES.min(left))?;
         if head.is_empty() {
-            return Ok(Step::Eof);
+            return Ok(Decoded::Eof);
         }
         let Ok(field) = <[u8; 8]>::try_from(head.as_slice()) else {
-            return Ok(Flaw::torn(Problem::ShortLength));
+            return Ok(BadRecord::torn(RecordProblem::ShortLength));
         };
         let (record, padding) = match Length::of(field) {
-            Length::End => return Ok(Step::Zero),
-            Length::Invalid => return Ok(Flaw::damage(Problem::Length(field))),
+            Length::End => return Ok(Decoded::Zero),
+            Length::Invalid => return Ok(BadRecord::damage(RecordProblem::Length(field))),
             Length::Frame { record, padding } => (record, padding),
         };
         let left = left - LENGTH_BYTES;
         if record + padding > left {
-            return Ok(Flaw::torn(Problem::Beyond { record, left }));
+            return Ok(BadRecord::torn(RecordProblem::Beyond { record, left }));
         }
         if record > RECORD_BYTES_MAX {
-            return Ok(Flaw::damage(Problem::TooLong(record)));
+            return Ok(BadRecord::damage(RecordProblem::TooLong(record)));
         }
         let frame = read_up_to(&mut self.segment.reader, record + padding)?;
         if (frame.len() as u64) < record + padding {
-            return Ok(Flaw::torn(Problem::Beyond {
+            return Ok(BadRecord::torn(RecordProblem::Beyond {
                 record,
                 left: frame.len() as u64,
             }));
@@ -105,9 +105,9 @@ impl<R: Read> Decoder<R> {
         Ok(self.check(Bytes::from(frame), record, begin))
     }
 
-    fn check(&mut self, frame: Bytes, record: u64, begin: u64) -> Step {
+    fn check(&mut self, frame: Bytes, record: u64, begin: u64) -> Decoded {
         let torn = |problem, stated| {
-            Step::Flaw(Flaw {
+            Decoded::Flaw(BadRecord {
                 problem,
                 torn: lacks_a_sector(&frame, begin),
                 stated,
@@ -122,19 +122,19 @@ impl<R: Read> Decoder<R> {
         if envelope.r#type == CRC {
             if self.chain != 0 && self.chain != stated {
                 let chain = self.chain;
-                return Flaw::damage(Problem::Link { chain, stated });
+                return BadRecord::damage(RecordProblem::Link { chain, stated });
             }
             self.chain = stated;
-            return Step::Record(Record::Crc);
+            return Decoded::Record(WalRecord::Crc);
         }
         let computed = crc32c::crc32c_append(self.chain, &envelope.data);
         if computed != stated {
-            return torn(Problem::Checksum { stated, computed }, Some(stated));
+            return torn(RecordProblem::Checksum { stated, computed }, Some(stated));
         }
         self.chain = computed;
-        match Record::of(envelope) {
-            Ok(record) => Step::Record(record),
-            Err(problem) => Flaw::damage(problem),
+        match WalRecord::of(envelope) {
+            Ok(record) => Decoded::Record(record),
+            Err(problem) => BadRecord::damage(problem),
         }
     }
 }

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use super::error::Error;
-use super::former::{Former, MAGIC};
+use super::error::WalError;
+use super::former::{MAGIC, OldCapture};
 use super::name::SegmentName;
 use super::reading::{Segment, Segments};
 
@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 1 << 18;
 
 /// Finds the log in a folder: it is a member's data directory, the `member` folder in it, or the
 /// folder with the WAL files itself. The captured log of an older release is a file.
-pub fn locate(path: &Path) -> Result<Directory, Error> {
+pub fn locate(path: &Path) -> Result<Directory, WalError> {
     let candidates = [path.join("member/wal"), path.join("wal"), path.to_owned()];
     let found = candidates
         .into_iter()
@@ -31,7 +31,7 @@ pub fn locate(path: &Path) -> Result<Directory, Error> {
             let names = directory.names();
             names.is_ok_and(|names| !names.is_empty())
         });
-    found.ok_or_else(|| Error::NoFiles {
+    found.ok_or_else(|| WalError::NoFiles {
         path: path.display().to_string(),
     })
 }
@@ -46,7 +46,7 @@ impl Directory {
     }
 
     /// The same folder with its last file only.
-    pub fn last_file(mut self) -> Result<Self, Error> {
+    pub fn last_file(mut self) -> Result<Self, WalError> {
         let sequences = self.names()?.into_iter().map(|name| name.sequence);
         self.first_sequence = sequences.max().unwrap_or(0);
         Ok(self)
@@ -56,8 +56,8 @@ impl Directory {
 impl Segments for Directory {
     type Reader = Box<dyn Read + Send + Sync>;
 
-    fn names(&self) -> Result<Vec<SegmentName>, Error> {
-        let failed = |source| Error::Io {
+    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
+        let failed = |source| WalError::Io {
             what: "list",
             path: self.place(),
             source,
@@ -88,7 +88,7 @@ impl Segments for Directory {
             return Ok(Segment {
                 // The converted length is unknown, so the reader signals the end.
                 length: u64::MAX,
-                reader: Box::new(Former::new(file)),
+                reader: Box::new(OldCapture::new(file)),
             });
         }
         let (file, length) = open(&self.path.join(name.to_string()))?;

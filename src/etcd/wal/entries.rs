@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 
-use super::decoder::{Decoder, Step};
-use super::error::Error;
+use super::decoder::{Decoded, Decoder};
+use super::error::WalError;
 use super::log::Run;
 use super::name::SegmentName;
 use super::reading::Segments;
-use super::record::Record;
+use super::record::WalRecord;
 use super::survey::{Start, Wal, io, open};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb;
 
 /// Streams entries. It ends with the first error.
-pub struct Entries<'a, S: Segments> {
+pub struct WalEntries<'a, S: Segments> {
     segments: &'a S,
     /// Files that are still to be read.
     files: VecDeque<SegmentName>,
@@ -27,27 +27,31 @@ pub struct Entries<'a, S: Segments> {
 
 impl<S: Segments> Wal<S> {
     /// Streams the entries `first ..= last`; none if `first` is after `last`.
-    pub fn entries(&self, first: RaftIndex, last: RaftIndex) -> Result<Entries<'_, S>, Error> {
+    pub fn entries(
+        &self,
+        first: RaftIndex,
+        last: RaftIndex,
+    ) -> Result<WalEntries<'_, S>, WalError> {
         let held = (self.first(), self.last().unwrap_or_default().0);
         if first <= last && (first < held.0 || last > held.1) {
             let wanted = if first < held.0 { first } else { held.1.next() };
-            return Err(Error::NotHeld {
+            return Err(WalError::NotHeld {
                 wanted,
                 first: held.0,
                 last: held.1,
             });
         }
-        Ok(Entries::new(self, first, last))
+        Ok(WalEntries::new(self, first, last))
     }
 
     /// Streams every entry of the log that these files hold, over gaps.
     #[must_use]
-    pub fn all_entries(&self) -> Entries<'_, S> {
-        Entries::new(self, RaftIndex(0), RaftIndex(u64::MAX))
+    pub fn all_entries(&self) -> WalEntries<'_, S> {
+        WalEntries::new(self, RaftIndex(0), RaftIndex(u64::MAX))
     }
 }
 
-impl<'a, S: Segments> Entries<'a, S> {
+impl<'a, S: Segments> WalEntries<'a, S> {
     fn new(wal: &'a Wal<S>, first: RaftIndex, last: RaftIndex) -> Self {
         let runs = wal.log.runs().iter();
         let runs: VecDeque<Run> = runs.filter_map(|run| run.within(first.0, last.0)).collect();
@@ -66,7 +70,7 @@ impl<'a, S: Segments> Entries<'a, S> {
         }
     }
 
-    fn advance(&mut self) -> Result<Option<raftpb::Entry>, Error> {
+    fn advance(&mut self) -> Result<Option<raftpb::Entry>, WalError> {
         loop {
             let Some(run) = self.runs.front_mut() else {
                 return Ok(None);
@@ -75,7 +79,7 @@ impl<'a, S: Segments> Entries<'a, S> {
                 Some(decoder) => decoder,
                 None => {
                     let Some(name) = self.files.pop_front() else {
-                        return Err(Error::Changed {
+                        return Err(WalError::Changed {
                             file: self.segments.place(),
                         });
                     };
@@ -85,16 +89,16 @@ impl<'a, S: Segments> Entries<'a, S> {
             };
             let name = *name;
             let entry = match decoder.next().map_err(|error| io(name, "read", error))? {
-                Step::Record(Record::Entry(entry)) => entry,
-                Step::Record(_) => continue,
-                Step::Eof | Step::Zero => {
+                Decoded::Record(WalRecord::Entry(entry)) => entry,
+                Decoded::Record(_) => continue,
+                Decoded::Eof | Decoded::Zero => {
                     self.chain = decoder.chain;
                     self.decoder = None;
                     continue;
                 }
-                Step::Flaw(_) => {
+                Decoded::Flaw(_) => {
                     let file = name.to_string();
-                    return Err(Error::Changed { file });
+                    return Err(WalError::Changed { file });
                 }
             };
             let ordinal = self.ordinal;
@@ -104,7 +108,7 @@ impl<'a, S: Segments> Entries<'a, S> {
             }
             if entry.index != run.first {
                 let file = name.to_string();
-                return Err(Error::Changed { file });
+                return Err(WalError::Changed { file });
             }
             if run.first == run.last {
                 self.runs.pop_front();
@@ -117,8 +121,8 @@ impl<'a, S: Segments> Entries<'a, S> {
     }
 }
 
-impl<S: Segments> Iterator for Entries<'_, S> {
-    type Item = Result<raftpb::Entry, Error>;
+impl<S: Segments> Iterator for WalEntries<'_, S> {
+    type Item = Result<raftpb::Entry, WalError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = self.advance().transpose();

@@ -4,7 +4,7 @@ use crate::etcd::ids::{RaftIndex, Term};
 
 /// No message quotes the content of an entry.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum WalError {
     #[error("{what} {path}: {source}")]
     Io {
         what: &'static str,
@@ -21,7 +21,7 @@ pub enum Error {
     Damaged {
         file: String,
         offset: u64,
-        problem: Problem,
+        problem: RecordProblem,
     },
     #[error(
         "the WAL does not hold entry {wanted}; it holds {first} to {last}: begin with a snapshot \
@@ -37,7 +37,7 @@ pub enum Error {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum RecordProblem {
     #[error("the file ends inside a length")]
     ShortLength,
     #[error("{0:02x?} is no length of a record")]

@@ -19,7 +19,7 @@ use super::decoder::RECORD_BYTES_MAX;
 use super::frame::SECTOR_BYTES;
 use super::reading::read_up_to;
 use super::record::{Metadata, SNAPSHOT, Snapshot};
-use super::writer::Writer;
+use super::writer::WalWriter;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
@@ -31,7 +31,7 @@ const HEAD_BYTES: u64 = 8;
 const CHECKSUM_BYTES: u64 = 4;
 
 #[derive(Clone, PartialEq, Message)]
-struct Header {
+struct CaptureHeader {
     #[prost(uint32, tag = "1")]
     format: u32,
     #[prost(uint64, tag = "2")]
@@ -60,7 +60,7 @@ struct Captured {
 
 /// The bytes of a WAL file with the entries of such a log.
 #[derive(Debug)]
-pub struct Former<R> {
+pub(super) struct OldCapture<R> {
     input: R,
     /// Where the next frame begins.
     offset: u64,
@@ -69,14 +69,14 @@ pub struct Former<R> {
     /// The last entry.
     last: (u64, u64),
     /// None before the header.
-    writer: Option<Writer>,
+    writer: Option<WalWriter>,
     converted: io::Cursor<Vec<u8>>,
     has_ended: bool,
     /// True if the file ends in a torn write.
     is_cut: bool,
 }
 
-impl<R: Read> Former<R> {
+impl<R: Read> OldCapture<R> {
     pub(super) fn new(input: R) -> Self {
         Self {
             input,
@@ -108,14 +108,14 @@ impl<R: Read> Former<R> {
         Ok(out)
     }
 
-    fn begin(&mut self, out: &mut Vec<u8>) -> io::Result<Writer> {
+    fn begin(&mut self, out: &mut Vec<u8>) -> io::Result<WalWriter> {
         if read_up_to(&mut self.input, HEAD_BYTES)? != MAGIC {
             return Err(self.damaged("this is not a captured log"));
         }
         self.offset = HEAD_BYTES;
         let payload = self.frame()?;
         let payload = payload.ok_or_else(|| self.damaged("nothing was captured"))?;
-        let header = Header::decode(payload).map_err(|error| self.damaged(error))?;
+        let header = CaptureHeader::decode(payload).map_err(|error| self.damaged(error))?;
         if header.format != FORMAT {
             return Err(self.damaged(format!("format {} is not known", header.format)));
         }
@@ -123,7 +123,7 @@ impl<R: Read> Former<R> {
             member: MemberId(header.member),
             cluster: ClusterId(header.cluster),
         };
-        let mut writer = Writer::new(us, 0);
+        let mut writer = WalWriter::new(us, 0);
         self.last = (header.index, header.term);
         let start = Snapshot {
             index: RaftIndex(header.index),
@@ -135,7 +135,12 @@ impl<R: Read> Former<R> {
         Ok(writer)
     }
 
-    fn entry(&mut self, payload: Bytes, writer: &mut Writer, out: &mut Vec<u8>) -> io::Result<()> {
+    fn entry(
+        &mut self,
+        payload: Bytes,
+        writer: &mut WalWriter,
+        out: &mut Vec<u8>,
+    ) -> io::Result<()> {
         let captured = Captured::decode(payload).map_err(|error| self.damaged(error))?;
         let entry = captured.entry.unwrap_or_default();
         let (last, term) = self.last;
@@ -232,7 +237,7 @@ impl<R: Read> Former<R> {
     }
 }
 
-impl<R: Read> Read for Former<R> {
+impl<R: Read> Read for OldCapture<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.converted.read(buffer)?;

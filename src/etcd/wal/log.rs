@@ -1,6 +1,6 @@
 //! Which of the written entries make up the log. Pure.
 
-use super::error::Problem;
+use super::error::RecordProblem;
 use super::record::Snapshot;
 use crate::etcd::ids::{RaftIndex, Term};
 
@@ -43,7 +43,7 @@ const TERMS_MAX: usize = 1 << 20;
 
 /// The shape of the log, built record by record.
 #[derive(Debug)]
-pub(super) struct Log {
+pub(super) struct LogShape {
     /// The entry before the first one that the files may hold.
     base: u64,
     runs: Vec<Run>,
@@ -56,7 +56,7 @@ pub(super) struct Log {
     ahead: Option<(RaftIndex, Term)>,
 }
 
-impl Log {
+impl LogShape {
     /// A log whose first file says that `next` comes next.
     pub(super) fn new(next: u64) -> Self {
         Self {
@@ -70,12 +70,12 @@ impl Log {
     }
 
     /// An entry replaces the one at its index, and everything after it.
-    pub(super) fn push(&mut self, index: RaftIndex, term: Term) -> Result<(), Problem> {
+    pub(super) fn push(&mut self, index: RaftIndex, term: Term) -> Result<(), RecordProblem> {
         let last = self.last.map_or(RaftIndex(self.base), |(last, _)| last);
         let ahead = self.ahead.filter(|(ahead, _)| index == ahead.next());
         if index > last.next() && ahead.is_none() {
             let found = index;
-            return Err(Problem::Gap { last, found });
+            return Err(RecordProblem::Gap { last, found });
         }
         self.ahead = None;
         self.begin_term(index, term, ahead)?;
@@ -90,12 +90,12 @@ impl Log {
         index: RaftIndex,
         term: Term,
         ahead: Option<(RaftIndex, Term)>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), RecordProblem> {
         while self.terms.pop_if(|(begin, _)| *begin >= index).is_some() {}
         for (index, term) in ahead.into_iter().chain([(index, term)]) {
             let before = self.terms.last().map_or(Term(0), |(_, before)| *before);
             if term < before {
-                return Err(Problem::TermFalls {
+                return Err(RecordProblem::TermFalls {
                     index,
                     term,
                     before,
@@ -103,7 +103,7 @@ impl Log {
             }
             if term > before {
                 if self.terms.len() == TERMS_MAX {
-                    return Err(Problem::TooMany(TERMS_MAX, "terms"));
+                    return Err(RecordProblem::TooMany(TERMS_MAX, "terms"));
                 }
                 self.terms.push((index, term));
             }
@@ -112,7 +112,7 @@ impl Log {
     }
 
     /// Adds an entry to the runs.
-    fn extend(&mut self, index: u64) -> Result<(), Problem> {
+    fn extend(&mut self, index: u64) -> Result<(), RecordProblem> {
         while self.runs.pop_if(|run| run.first >= index).is_some() {}
         let ordinal = self.entries;
         self.entries += 1;
@@ -125,7 +125,7 @@ impl Log {
             None => {}
         }
         if self.runs.len() == RUNS_MAX {
-            return Err(Problem::TooMany(RUNS_MAX, "overwritten tails"));
+            return Err(RecordProblem::TooMany(RUNS_MAX, "overwritten tails"));
         }
         self.runs.push(Run {
             ordinal,

@@ -37,12 +37,12 @@ mod tests;
 mod writer;
 
 pub use dir::{Directory, locate};
-pub use entries::Entries;
-pub use error::{Error, Problem};
+pub use entries::WalEntries;
+pub use error::{RecordProblem, WalError};
 pub use log::Gap;
 pub use name::SegmentName;
 pub(crate) use name::number_pair;
 pub use reading::{MemorySegments, Segment, Segments};
 pub use record::{HardState, Metadata, Snapshot};
-pub use survey::{End, Wal};
-pub use writer::Writer;
+pub use survey::{Wal, WalEnd};
+pub use writer::WalWriter;

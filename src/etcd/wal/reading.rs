@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use super::error::Error;
+use super::error::WalError;
 use super::name::SegmentName;
 
 /// One file, from its beginning.
@@ -17,7 +17,7 @@ pub trait Segments {
     type Reader: Read;
 
     /// Their names, in any order.
-    fn names(&self) -> Result<Vec<SegmentName>, Error>;
+    fn names(&self) -> Result<Vec<SegmentName>, WalError>;
 
     fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>>;
 
@@ -31,7 +31,7 @@ pub struct MemorySegments(pub Vec<(SegmentName, bytes::Bytes)>);
 impl Segments for MemorySegments {
     type Reader = io::Cursor<bytes::Bytes>;
 
-    fn names(&self) -> Result<Vec<SegmentName>, Error> {
+    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
         Ok(self.0.iter().map(|(name, _)| *name).collect())
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::error::Problem;
+use super::error::RecordProblem;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::{raftpb, storagepb};
 use crate::etcd::version::Version;
@@ -39,7 +39,7 @@ pub struct Snapshot {
 
 /// A record whose checksum is right.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Record {
+pub(super) enum WalRecord {
     Metadata(Metadata),
     Entry(raftpb::Entry),
     State(HardState),
@@ -58,8 +58,8 @@ pub(super) const SNAPSHOT: i64 = 5;
 /// A sanity limit on indexes and terms.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
 
-impl Record {
-    pub(super) fn of(envelope: storagepb::Record) -> Result<Self, Problem> {
+impl WalRecord {
+    pub(super) fn of(envelope: storagepb::Record) -> Result<Self, RecordProblem> {
         let data = envelope.data;
         match envelope.r#type {
             METADATA => {
@@ -74,7 +74,7 @@ impl Record {
                 counted("an entry's index", entry.index)?;
                 counted("an entry's term", entry.term)?;
                 if entry.index == 0 {
-                    return Err(Problem::Number("an entry's index", 0));
+                    return Err(RecordProblem::Number("an entry's index", 0));
                 }
                 Ok(Self::Entry(entry))
             }
@@ -91,7 +91,7 @@ impl Record {
                 let message: storagepb::WalSnapshot = decode("the snapshot record", data)?;
                 let release = &message.etcd_version;
                 let release = (!release.is_empty())
-                    .then(|| Version::parse(release).ok_or(Problem::Release(release.clone())))
+                    .then(|| Version::parse(release).ok_or(RecordProblem::Release(release.clone())))
                     .transpose()?;
                 Ok(Self::Snapshot(Snapshot {
                     index: RaftIndex(counted("a snapshot's index", message.index)?),
@@ -100,7 +100,7 @@ impl Record {
                     release,
                 }))
             }
-            unknown => Err(Problem::RecordType(unknown)),
+            unknown => Err(RecordProblem::RecordType(unknown)),
         }
     }
 }
@@ -120,21 +120,24 @@ impl Snapshot {
     }
 }
 
-fn decode<M: prost::Message + Default>(what: &'static str, data: Bytes) -> Result<M, Problem> {
-    M::decode(data).map_err(|error| Problem::Undecodable {
+fn decode<M: prost::Message + Default>(
+    what: &'static str,
+    data: Bytes,
+) -> Result<M, RecordProblem> {
+    M::decode(data).map_err(|error| RecordProblem::Undecodable {
         what,
         why: error.to_string(),
     })
 }
 
-fn counted(what: &'static str, number: u64) -> Result<u64, Problem> {
+fn counted(what: &'static str, number: u64) -> Result<u64, RecordProblem> {
     if number > NUMBER_MAX {
-        return Err(Problem::Number(what, number));
+        return Err(RecordProblem::Number(what, number));
     }
     Ok(number)
 }
 
 /// Reads the envelope of a record.
-pub(super) fn envelope(bytes: Bytes) -> Result<storagepb::Record, Problem> {
+pub(super) fn envelope(bytes: Bytes) -> Result<storagepb::Record, RecordProblem> {
     decode("a record", bytes)
 }

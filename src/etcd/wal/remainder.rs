@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 
-use super::decoder::{Decoder, Step};
+use super::decoder::{Decoded, Decoder};
 use super::frame::{ALIGNMENT, LENGTH_BYTES, Length};
 use super::reading::read_up_to;
 
@@ -28,10 +28,10 @@ pub(super) fn after_record<R: Read>(
     if let Some(stated) = stated {
         decoder.chain = stated;
         match decoder.next()? {
-            Step::Record(_) => return Ok(Remainder::Records),
-            Step::Eof => return Ok(Remainder::Nothing),
-            Step::Flaw(_) => return Ok(Remainder::Bytes),
-            Step::Zero => {}
+            Decoded::Record(_) => return Ok(Remainder::Records),
+            Decoded::Eof => return Ok(Remainder::Nothing),
+            Decoded::Flaw(_) => return Ok(Remainder::Bytes),
+            Decoded::Zero => {}
         }
     }
     rest(decoder)

@@ -3,19 +3,19 @@
 use std::collections::VecDeque;
 use std::io::Read;
 
-use super::decoder::{Decoder, Flaw, Step};
-use super::error::{Error, Problem};
-use super::log::{Gap, Log};
+use super::decoder::{BadRecord, Decoded, Decoder};
+use super::error::{RecordProblem, WalError};
+use super::log::{Gap, LogShape};
 use super::name::SegmentName;
 use super::reading::Segments;
-use super::record::{HardState, Metadata, Record, Snapshot};
+use super::record::{HardState, Metadata, Snapshot, WalRecord};
 use super::remainder::{Remainder, after_length, after_record, rest};
-use super::writer::Writer;
+use super::writer::WalWriter;
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::version::Version;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum WalEnd {
     /// After a complete record, with nothing written beyond it.
     Clean,
     /// In a torn write at `offset` of the last file. The records before it are valid, and etcd
@@ -23,7 +23,7 @@ pub enum End {
     Torn {
         file: SegmentName,
         offset: u64,
-        problem: Problem,
+        problem: RecordProblem,
     },
     /// At a torn record or a zero length, but with data after it, which etcd silently discards. The
     /// cause is damage, a running member, or several writes interrupted by a power loss.
@@ -31,7 +31,7 @@ pub enum End {
         file: SegmentName,
         offset: u64,
         /// None for a zero length.
-        problem: Option<Problem>,
+        problem: Option<RecordProblem>,
         /// True if the data looks like records.
         records: bool,
     },
@@ -55,8 +55,8 @@ pub struct Wal<S> {
     snapshots: VecDeque<Snapshot>,
     /// Each release of the primary, with the index after which it ran; in captured logs only.
     releases: Vec<(RaftIndex, Version)>,
-    pub(super) log: Log,
-    end: End,
+    pub(super) log: LogShape,
+    end: WalEnd,
     chain: u32,
 }
 
@@ -65,17 +65,17 @@ const SNAPSHOTS_MAX: usize = 4096;
 
 impl<S: Segments> Wal<S> {
     /// Reads all files once, and fails on any WAL damage that would keep etcd from starting.
-    pub fn open(segments: S) -> Result<Self, Error> {
+    pub fn open(segments: S) -> Result<Self, WalError> {
         let names = SegmentName::in_order(segments.names()?)
-            .map_err(|sequence| Error::SameSequence { sequence })?;
+            .map_err(|sequence| WalError::SameSequence { sequence })?;
         let (Some(first), Some(last)) = (names.first(), names.last()) else {
-            return Err(Error::NoFiles {
+            return Err(WalError::NoFiles {
                 path: segments.place(),
             });
         };
         let (first, last) = (*first, *last);
         let mut pass = Pass {
-            log: Log::new(first.index),
+            log: LogShape::new(first.index),
             metadata: None,
             state: HardState::default(),
             snapshots: VecDeque::new(),
@@ -83,7 +83,7 @@ impl<S: Segments> Wal<S> {
         };
         let mut starts = Vec::new();
         let mut chain = 0;
-        let mut end = End::Clean;
+        let mut end = WalEnd::Clean;
         for name in names {
             let ordinal = pass.log.entries;
             starts.push(Start { name, ordinal });
@@ -91,7 +91,7 @@ impl<S: Segments> Wal<S> {
             (chain, end) = pass.file(decoder, name, name == last)?;
         }
         let Some(metadata) = pass.metadata else {
-            return Err(damaged(first, 0, Problem::NoMetadata));
+            return Err(damaged(first, 0, RecordProblem::NoMetadata));
         };
         if !pass.releases.is_empty() {
             // Only committed entries are captured.
@@ -189,14 +189,14 @@ impl<S: Segments> Wal<S> {
     }
 
     #[must_use]
-    pub fn end(&self) -> &End {
+    pub fn end(&self) -> &WalEnd {
         &self.end
     }
 
     /// A writer that continues the log in a new file.
     #[must_use]
-    pub fn writer(&self) -> Writer {
-        Writer::new(self.metadata, self.chain)
+    pub fn writer(&self) -> WalWriter {
+        WalWriter::new(self.metadata, self.chain)
     }
 
     /// The files that were read, in order.
@@ -209,19 +209,19 @@ pub(super) fn open<S: Segments>(
     segments: &S,
     name: SegmentName,
     chain: u32,
-) -> Result<Decoder<S::Reader>, Error> {
+) -> Result<Decoder<S::Reader>, WalError> {
     let segment = segments.open(name);
     let segment = segment.map_err(|error| io(name, "open", error))?;
     Ok(Decoder::new(segment, chain))
 }
 
-pub(super) fn io(name: SegmentName, what: &'static str, source: std::io::Error) -> Error {
+pub(super) fn io(name: SegmentName, what: &'static str, source: std::io::Error) -> WalError {
     let path = name.to_string();
-    Error::Io { what, path, source }
+    WalError::Io { what, path, source }
 }
 
-fn damaged(name: SegmentName, offset: u64, problem: Problem) -> Error {
-    Error::Damaged {
+fn damaged(name: SegmentName, offset: u64, problem: RecordProblem) -> WalError {
+    WalError::Damaged {
         file: name.to_string(),
         offset,
         problem,
@@ -229,7 +229,7 @@ fn damaged(name: SegmentName, offset: u64, problem: Problem) -> Error {
 }
 
 struct Pass {
-    log: Log,
+    log: LogShape,
     metadata: Option<Metadata>,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
@@ -243,38 +243,38 @@ impl Pass {
         mut decoder: Decoder<R>,
         name: SegmentName,
         is_last: bool,
-    ) -> Result<(u32, End), Error> {
+    ) -> Result<(u32, WalEnd), WalError> {
         let mut at_head = true;
         loop {
             let offset = decoder.offset;
             let step = decoder.next().map_err(|error| io(name, "read", error))?;
             let record = match step {
-                Step::Record(record) => record,
-                Step::Eof if !is_last || !at_head => return Ok((decoder.chain, End::Clean)),
-                Step::Zero if !is_last => return Ok((decoder.chain, End::Clean)),
+                Decoded::Record(record) => record,
+                Decoded::Eof if !is_last || !at_head => return Ok((decoder.chain, WalEnd::Clean)),
+                Decoded::Zero if !is_last => return Ok((decoder.chain, WalEnd::Clean)),
                 // Files get their names when their head is written.
-                Step::Eof => return Err(damaged(name, offset, Problem::NoHead)),
-                Step::Zero => {
+                Decoded::Eof => return Err(damaged(name, offset, RecordProblem::NoHead)),
+                Decoded::Zero => {
                     let after = rest(&mut decoder);
                     let end = match after.map_err(|error| io(name, "read", error))? {
                         Remainder::Nothing if at_head => {
-                            return Err(damaged(name, offset, Problem::NoHead));
+                            return Err(damaged(name, offset, RecordProblem::NoHead));
                         }
-                        Remainder::Nothing => End::Clean,
+                        Remainder::Nothing => WalEnd::Clean,
                         after @ (Remainder::Bytes | Remainder::Records) => {
                             suspect(name, offset, None, after)
                         }
                     };
                     return Ok((decoder.chain, end));
                 }
-                Step::Flaw(flaw) if is_last && flaw.torn => {
+                Decoded::Flaw(flaw) if is_last && flaw.torn => {
                     let chain = decoder.chain;
                     return Ok((chain, torn(&mut decoder, name, offset, flaw)?));
                 }
-                Step::Flaw(flaw) => return Err(damaged(name, offset, flaw.problem)),
+                Decoded::Flaw(flaw) => return Err(damaged(name, offset, flaw.problem)),
             };
-            if at_head && record != Record::Crc {
-                return Err(damaged(name, offset, Problem::NoHead));
+            if at_head && record != WalRecord::Crc {
+                return Err(damaged(name, offset, RecordProblem::NoHead));
             }
             at_head = false;
             self.record(record)
@@ -282,25 +282,25 @@ impl Pass {
         }
     }
 
-    fn record(&mut self, record: Record) -> Result<(), Problem> {
+    fn record(&mut self, record: WalRecord) -> Result<(), RecordProblem> {
         match record {
-            Record::Crc => {}
-            Record::Metadata(metadata) => {
+            WalRecord::Crc => {}
+            WalRecord::Metadata(metadata) => {
                 if *self.metadata.get_or_insert(metadata) != metadata {
-                    return Err(Problem::Metadata);
+                    return Err(RecordProblem::Metadata);
                 }
             }
-            Record::State(state) => self.state = state,
-            Record::Entry(entry) => {
+            WalRecord::State(state) => self.state = state,
+            WalRecord::Entry(entry) => {
                 self.log.push(RaftIndex(entry.index), Term(entry.term))?;
             }
-            Record::Snapshot(snapshot) => {
+            WalRecord::Snapshot(snapshot) => {
                 self.log.snapshot(&snapshot);
                 if let Some(release) = snapshot.release
                     && self.releases.last().map(|last| last.1) != Some(release)
                 {
                     if self.releases.len() == SNAPSHOTS_MAX {
-                        return Err(Problem::TooMany(SNAPSHOTS_MAX, "releases"));
+                        return Err(RecordProblem::TooMany(SNAPSHOTS_MAX, "releases"));
                     }
                     self.releases.push((snapshot.index, release));
                 }
@@ -318,16 +318,16 @@ fn torn<R: Read>(
     decoder: &mut Decoder<R>,
     file: SegmentName,
     offset: u64,
-    flaw: Flaw,
-) -> Result<End, Error> {
-    let after = if matches!(flaw.problem, Problem::Beyond { .. }) {
+    flaw: BadRecord,
+) -> Result<WalEnd, WalError> {
+    let after = if matches!(flaw.problem, RecordProblem::Beyond { .. }) {
         after_length(decoder)
     } else {
         after_record(decoder, flaw.stated)
     };
     let problem = flaw.problem;
     Ok(match after.map_err(|error| io(file, "read", error))? {
-        Remainder::Nothing => End::Torn {
+        Remainder::Nothing => WalEnd::Torn {
             file,
             offset,
             problem,
@@ -338,8 +338,13 @@ fn torn<R: Read>(
     })
 }
 
-fn suspect(file: SegmentName, offset: u64, problem: Option<Problem>, after: Remainder) -> End {
-    End::Suspect {
+fn suspect(
+    file: SegmentName,
+    offset: u64,
+    problem: Option<RecordProblem>,
+    after: Remainder,
+) -> WalEnd {
+    WalEnd::Suspect {
         file,
         offset,
         problem,

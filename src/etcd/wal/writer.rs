@@ -8,13 +8,13 @@ use crate::etcd::pb::{raftpb, storagepb};
 
 /// Makes the records of a log. They must be written in order, each once.
 #[derive(Clone, Debug)]
-pub struct Writer {
+pub struct WalWriter {
     metadata: Metadata,
     /// Checksum of all records so far.
     chain: u32,
 }
 
-impl Writer {
+impl WalWriter {
     /// `chain`: the checksum that the log ends with, 0 for a new one.
     #[must_use]
     pub fn new(metadata: Metadata, chain: u32) -> Self {

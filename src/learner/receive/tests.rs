@@ -102,7 +102,6 @@ impl Leader {
         }
     }
 
-    /// What the leader sends now.
     fn send(&mut self) -> Vec<Message> {
         let mut messages = Vec::new();
         while (self.probing && self.in_flight == 0)

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a length field alone never allocates memory; a frame stays below the decoder's limit
 //! both on the wire and decoded; entry payloads are slices of the received bytes; an unknown field
-//! is [`Error::Unknown`], never silently dropped.
+//! is [`CodecError::Unknown`], never silently dropped.
 //!
 //! # Source
 //! etcd 3.3 to 3.7 `rafthttp/msg_codec.go`, `rafthttp/msgappv2_codec.go`.
@@ -15,8 +15,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::etcd::pb::raftpb::Message;
-use crate::etcd::schema::{self, Finding, Schema};
-use crate::etcd::wire::Fields;
+use crate::etcd::schema::{self, Schema, SchemaError};
+use crate::etcd::wire::WireFields;
 
 pub use stream::StreamDecoder;
 
@@ -42,11 +42,11 @@ pub enum Frame {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum CodecError {
     /// Well-formed, but with an unknown field. Ignoring it could lose data, so this stops
     /// replication instead of redialling.
     #[error("{0}: the primary runs a release this version was not made for")]
-    Unknown(Finding),
+    Unknown(SchemaError),
     /// A frame is longer than the limit, or would be in memory.
     #[error("a frame of {claimed_bytes} bytes exceeds the limit of {limit_bytes}")]
     TooLong {
@@ -58,7 +58,7 @@ pub enum Error {
     #[error("corrupt frame: {what}")]
     Corrupt { what: &'static str },
     #[error("corrupt frame: {0}")]
-    Malformed(Finding),
+    Malformed(SchemaError),
     #[error("decode a raft message")]
     Decode(#[from] prost::DecodeError),
 }
@@ -72,18 +72,18 @@ pub fn encode_message(message: &Message) -> Bytes {
 }
 
 /// `limit_bytes` bounds the length of the message plus 64 bytes for each entry.
-pub fn decode_message(bytes: Bytes, limit_bytes: usize) -> Result<Message, Error> {
+pub fn decode_message(bytes: Bytes, limit_bytes: usize) -> Result<Message, CodecError> {
     check_fields(&schema::RAFTPB_MESSAGE, "raftpb.Message", &bytes)?;
     let overhead = entry_count(&bytes).saturating_mul(ENTRY_COST_BYTES);
     check_length(bytes.len().saturating_add(overhead) as u64, limit_bytes)?;
     Ok(Message::decode(bytes)?)
 }
 
-fn check_fields(schema: &Schema, name: &str, bytes: &[u8]) -> Result<(), Error> {
+fn check_fields(schema: &Schema, name: &str, bytes: &[u8]) -> Result<(), CodecError> {
     schema.check(name, bytes).map_err(|finding| match finding {
-        Finding::UnknownField { .. } => Error::Unknown(finding),
-        Finding::WrongType { .. } | Finding::Malformed { .. } | Finding::TooDeep => {
-            Error::Malformed(finding)
+        SchemaError::UnknownField { .. } => CodecError::Unknown(finding),
+        SchemaError::WrongType { .. } | SchemaError::Malformed { .. } | SchemaError::TooDeep => {
+            CodecError::Malformed(finding)
         }
     })
 }
@@ -91,15 +91,15 @@ fn check_fields(schema: &Schema, name: &str, bytes: &[u8]) -> Result<(), Error> 
 /// Counts the entries of a message without allocating them.
 fn entry_count(message: &[u8]) -> usize {
     const ENTRIES: u64 = 7;
-    let mut fields = Fields::of(message);
+    let mut fields = WireFields::of(message);
     let numbers = std::iter::from_fn(|| fields.next().ok().flatten());
     numbers.filter(|(number, _)| *number == ENTRIES).count()
 }
 
-fn check_length(claimed_bytes: u64, limit_bytes: usize) -> Result<usize, Error> {
+fn check_length(claimed_bytes: u64, limit_bytes: usize) -> Result<usize, CodecError> {
     match usize::try_from(claimed_bytes) {
         Ok(length) if length <= limit_bytes => Ok(length),
-        _ => Err(Error::TooLong {
+        _ => Err(CodecError::TooLong {
             claimed_bytes,
             limit_bytes: limit_bytes as u64,
         }),

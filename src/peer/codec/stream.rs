@@ -19,7 +19,8 @@ use bytes::{Buf as _, BytesMut};
 use prost::Message as _;
 
 use super::{
-    ENTRY_COST_BYTES, Error, Frame, MESSAGE_BYTES_MAX, check_fields, check_length, decode_message,
+    CodecError, ENTRY_COST_BYTES, Frame, MESSAGE_BYTES_MAX, check_fields, check_length,
+    decode_message,
 };
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::{Entry, Message};
@@ -102,18 +103,18 @@ impl StreamDecoder {
     }
 
     /// None until more bytes are pushed. The decoder cannot be used after an error.
-    pub fn next_frame(&mut self) -> Result<Option<Frame>, Error> {
+    pub fn next_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         while self.buffer.len() >= self.next.bytes() {
             self.next = match self.next {
                 Expect::FrameKind => match self.buffer.get_u8() {
                     0 => return Ok(Some(Frame::LinkHeartbeat)),
                     1 => Expect::EntryCount,
                     2 => Expect::MessageLength,
-                    kind => return Err(Error::FrameKind { kind }),
+                    kind => return Err(CodecError::FrameKind { kind }),
                 },
                 Expect::EntryCount if self.append.term == 0 => {
                     let what = "entries before any whole message";
-                    return Err(Error::Corrupt { what });
+                    return Err(CodecError::Corrupt { what });
                 }
                 Expect::EntryCount => {
                     let count = self.buffer.get_u64();
@@ -144,7 +145,7 @@ impl StreamDecoder {
         Ok(None)
     }
 
-    fn finish_append(&mut self) -> Result<Frame, Error> {
+    fn finish_append(&mut self) -> Result<Frame, CodecError> {
         let entries = std::mem::take(&mut self.append.entries);
         let message = Message {
             entries,
@@ -154,12 +155,12 @@ impl StreamDecoder {
         };
         let last = message.index.checked_add(message.entries.len() as u64);
         let what = "an index runs over";
-        self.append.index = last.ok_or(Error::Corrupt { what })?;
+        self.append.index = last.ok_or(CodecError::Corrupt { what })?;
         self.next = Expect::FrameKind;
         Ok(Frame::Message(message))
     }
 
-    fn finish_message(&mut self, length: usize) -> Result<Frame, Error> {
+    fn finish_message(&mut self, length: usize) -> Result<Frame, CodecError> {
         let message = decode_message(self.buffer.split_to(length).freeze(), self.limit_bytes)?;
         if self.is_msgapp {
             self.append.term = message.term;

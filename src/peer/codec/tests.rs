@@ -20,7 +20,7 @@ fn msgapp() -> StreamDecoder {
     StreamDecoder::msgapp(LEADER, US, LIMIT)
 }
 
-fn read_msgapp(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
+fn read_msgapp(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, CodecError> {
     let mut decoder = msgapp();
     let mut frames = Vec::new();
     for chunk in bytes.chunks(chunk_bytes.max(1)) {
@@ -32,7 +32,7 @@ fn read_msgapp(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
     Ok(frames)
 }
 
-fn read_messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, Error> {
+fn read_messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, CodecError> {
     let mut decoder = StreamDecoder::message(LIMIT);
     let mut frames = Vec::new();
     for chunk in bytes.chunks(chunk_bytes.max(1)) {
@@ -187,7 +187,7 @@ fn payloads_are_slices_of_what_was_received() {
 
 #[test]
 fn unknown_fields_are_named_and_corruption_is_told_apart() {
-    // What only messages within a process use is written as 0, and packed numbers are read.
+    // Process-local fields are written as 0, and packed numbers are read.
     for known in ["68 01", "4a 07 12 05 0a 03 0a 01 05"] {
         assert!(decode_message(hex(known).into(), LIMIT).is_ok(), "{known}");
     }
@@ -207,7 +207,10 @@ fn unknown_fields_are_named_and_corruption_is_told_apart() {
         ),
     ] {
         let error = decode_message(hex(bytes).into(), LIMIT).unwrap_err();
-        assert!(matches!(error, Error::Unknown(_)), "{bytes}: {error:?}");
+        assert!(
+            matches!(error, CodecError::Unknown(_)),
+            "{bytes}: {error:?}"
+        );
         let error = error.to_string();
         let wanted = format!("unknown {wanted}: the primary");
         assert!(error.starts_with(&wanted), "{bytes}: {error}");
@@ -233,13 +236,16 @@ fn unknown_fields_are_named_and_corruption_is_told_apart() {
         "808080808001 00",
     ] {
         let got = decode_message(hex(bytes).into(), LIMIT);
-        assert!(matches!(got, Err(Error::Malformed(_))), "{bytes}: {got:?}");
+        assert!(
+            matches!(got, Err(CodecError::Malformed(_))),
+            "{bytes}: {got:?}"
+        );
     }
 }
 
 #[test]
 fn an_unknown_field_stops_either_stream() {
-    let is_unknown = |got| matches!(got, Err(Error::Unknown(_)));
+    let is_unknown = |got| matches!(got, Err(CodecError::Unknown(_)));
     let frame = "0000000000000006 0803 3a 02 3000";
     assert!(is_unknown(read_messages(&hex(frame), 100)));
     assert!(is_unknown(read_msgapp(&hex(&format!("02 {frame}")), 100)));
@@ -256,24 +262,24 @@ fn absurd_claims_are_refused_and_allocate_nothing() {
         let mut decoder = StreamDecoder::message(LIMIT);
         decoder.push(&hex(claim));
         assert!(
-            matches!(decoder.next_frame(), Err(Error::TooLong { .. })),
+            matches!(decoder.next_frame(), Err(CodecError::TooLong { .. })),
             "{claim}"
         );
         let whole = hex(&format!("02 {claim}"));
         assert!(
-            matches!(read_msgapp(&whole, 9), Err(Error::TooLong { .. })),
+            matches!(read_msgapp(&whole, 9), Err(CodecError::TooLong { .. })),
             "{claim}"
         );
         let mut entries = recorded_puts();
         entries.extend(hex(&format!("01 {claim}")));
         assert!(
-            matches!(read_msgapp(&entries, 99), Err(Error::TooLong { .. })),
+            matches!(read_msgapp(&entries, 99), Err(CodecError::TooLong { .. })),
             "{claim}"
         );
         let mut entry = recorded_puts();
         entry.extend(hex(&format!("01 0000000000000001 {claim}")));
         assert!(
-            matches!(read_msgapp(&entry, 99), Err(Error::TooLong { .. })),
+            matches!(read_msgapp(&entry, 99), Err(CodecError::TooLong { .. })),
             "{claim}"
         );
     }
@@ -292,14 +298,14 @@ fn many_tiny_entries_count_for_what_they_take_in_memory() {
     // 2 bytes each on the wire, but more than that once decoded.
     let bytes: Vec<u8> = [0x3a, 0x00].repeat(LIMIT / 32);
     let got = decode_message(bytes.into(), LIMIT);
-    assert!(matches!(got, Err(Error::TooLong { .. })), "{got:?}");
+    assert!(matches!(got, Err(CodecError::TooLong { .. })), "{got:?}");
 }
 
 #[test]
 fn a_frame_of_entries_needs_a_message_before_it() {
     let got = read_msgapp(&hex("01 0000000000000000 0000000000000001"), 100);
-    assert!(matches!(got, Err(Error::Corrupt { .. })), "{got:?}");
-    assert_eq!(read_msgapp(&[3], 1), Err(Error::FrameKind { kind: 3 }));
+    assert!(matches!(got, Err(CodecError::Corrupt { .. })), "{got:?}");
+    assert_eq!(read_msgapp(&[3], 1), Err(CodecError::FrameKind { kind: 3 }));
 }
 
 fn entry(index: u64, data: &[u8]) -> Entry {
@@ -311,7 +317,7 @@ fn entry(index: u64, data: &[u8]) -> Entry {
     }
 }
 
-/// What a member writes into its msgapp stream.
+/// The msgapp stream as a member writes it.
 ///
 /// # Source
 /// etcd 3.7.1 `rafthttp/msgappv2_codec.go` msgAppV2Encoder.
@@ -422,7 +428,7 @@ proptest! {
         let _ = decode_message(bytes.into(), LIMIT);
     }
 
-    /// What looks like a stream but is changed in places: no panic, and never more memory than
+    /// A stream with some bytes changed: no panic, and never more memory than
     /// was received, twice over.
     #[test]
     fn changed_streams_are_safe(
@@ -451,7 +457,7 @@ proptest! {
         prop_assert!(decoder.buffer.capacity() <= 2 * framed.len() + 64);
     }
 
-    /// What the walk lets through, the decoder reads without losing anything.
+    /// A message that passes the field check decodes without loss.
     #[test]
     fn nothing_is_lost_in_decoding(message in any_message()) {
         let bytes = prost::Message::encode_to_vec(&message);

@@ -11,16 +11,16 @@ use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderName, Head
 use hyper::{Response, StatusCode};
 
 use super::stream::ServedStream;
-use crate::peer::handshake::Refusal;
+use crate::peer::handshake::HeaderRefusal;
 
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("cut the connection")]
-pub(crate) struct Cut;
+pub(crate) struct HangUp;
 
 /// Every status that we answer with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum SafeStatus {
     Ok,
     NoContent,
     BadRequest,
@@ -32,7 +32,7 @@ pub(super) enum Status {
     Unavailable,
 }
 
-impl Status {
+impl SafeStatus {
     fn code(self) -> StatusCode {
         match self {
             Self::Ok => StatusCode::OK,
@@ -48,14 +48,14 @@ impl Status {
     }
 }
 
-pub(super) struct Answer {
-    status: Status,
+pub(super) struct PeerAnswer {
+    status: SafeStatus,
     headers: HeaderMap,
     body: Body,
 }
 
-impl Answer {
-    fn new(status: Status, body: Body) -> Self {
+impl PeerAnswer {
+    fn new(status: SafeStatus, body: Body) -> Self {
         Self {
             status,
             headers: HeaderMap::new(),
@@ -68,37 +68,38 @@ impl Answer {
         self
     }
 
-    pub(super) fn text(status: Status, text: &str) -> Self {
+    pub(super) fn text(status: SafeStatus, text: &str) -> Self {
         Self::new(status, format!("{text}\n").into())
             .header(CONTENT_TYPE, "text/plain; charset=utf-8")
     }
 
     pub(super) fn json(json: &serde_json::Value) -> Self {
-        Self::new(Status::Ok, format!("{json}\n").into()).header(CONTENT_TYPE, "application/json")
+        Self::new(SafeStatus::Ok, format!("{json}\n").into())
+            .header(CONTENT_TYPE, "application/json")
     }
 
     pub(super) fn taken() -> Self {
-        Self::new(Status::NoContent, Body::empty())
+        Self::new(SafeStatus::NoContent, Body::empty())
     }
 
     pub(super) fn not_found() -> Self {
-        Self::text(Status::NotFound, "404 page not found")
+        Self::text(SafeStatus::NotFound, "404 page not found")
     }
 
     pub(super) fn only(method: &'static str) -> Self {
-        Self::text(Status::MethodNotAllowed, "Method Not Allowed").header(ALLOW, method)
+        Self::text(SafeStatus::MethodNotAllowed, "Method Not Allowed").header(ALLOW, method)
     }
 
-    pub(super) fn refusal(refusal: Refusal) -> Self {
-        Self::text(Status::PreconditionFailed, refusal.text())
+    pub(super) fn refusal(refusal: HeaderRefusal) -> Self {
+        Self::text(SafeStatus::PreconditionFailed, refusal.text())
     }
 
     pub(super) fn not_joined() -> Self {
-        Self::text(Status::Unavailable, "learner has not joined yet")
+        Self::text(SafeStatus::Unavailable, "learner has not joined yet")
     }
 
     pub(super) fn stream(stream: ServedStream) -> Self {
-        Self::new(Status::Ok, Body::new(stream))
+        Self::new(SafeStatus::Ok, Body::new(stream))
     }
 
     pub(super) fn with(mut self, headers: HeaderMap) -> Self {

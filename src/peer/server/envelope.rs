@@ -34,16 +34,16 @@ pub(super) struct Envelope {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(super) enum EnvelopeError {
     #[error("the message before the database broke off, or came too slowly")]
     Unreadable,
     #[error("what comes before the database is no snapshot message from that member for us")]
     NoSnapshot,
     #[error(transparent)]
-    Codec(codec::Error),
+    Codec(codec::CodecError),
 }
 
-impl Error {
+impl EnvelopeError {
     /// The response body.
     pub(super) fn text(&self) -> &'static str {
         match self {
@@ -58,7 +58,7 @@ pub(super) async fn read(
     body: &mut Incoming,
     identity: Identity,
     from: MemberId,
-) -> Result<Envelope, Error> {
+) -> Result<Envelope, EnvelopeError> {
     let mut buffer = BodyBuffer::new(&shared.body_memory);
     let read = async {
         let length = usize::try_from(buffer.read(body, 8).await?.get_u64()).ok();
@@ -66,11 +66,11 @@ pub(super) async fn read(
         buffer.read(body, length).await
     };
     let Ok(Some(bytes)) = timeout(WHOLE_TIMEOUT, read).await else {
-        return Err(Error::Unreadable);
+        return Err(EnvelopeError::Unreadable);
     };
     shared.stats.bytes(Channel::Snapshot).add(bytes.len());
-    let message = codec::decode_message(bytes, ENVELOPE_BYTES_MAX).map_err(Error::Codec)?;
-    open(message, buffer.bytes, identity, from).ok_or(Error::NoSnapshot)
+    let message = codec::decode_message(bytes, ENVELOPE_BYTES_MAX).map_err(EnvelopeError::Codec)?;
+    open(message, buffer.bytes, identity, from).ok_or(EnvelopeError::NoSnapshot)
 }
 
 /// None unless it is a snapshot from that member for us.

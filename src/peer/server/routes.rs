@@ -27,7 +27,7 @@ use hyper::header::HeaderMap;
 use hyper::{Method, Request, Response};
 use serde_json::json;
 
-use super::answer::{Answer, Cut, Status};
+use super::answer::{HangUp, PeerAnswer, SafeStatus};
 use super::body::{BodyBuffer, BodyError};
 use super::snapshot;
 use super::stream::ServedStream;
@@ -43,7 +43,7 @@ use crate::peer::version::Version;
 pub(in crate::peer) async fn answer(
     shared: Arc<Shared>,
     request: Request<Incoming>,
-) -> Result<Response<Body>, Cut> {
+) -> Result<Response<Body>, HangUp> {
     if let Some(from) = handshake::sender(request.headers()) {
         shared.note_visitor(from);
     }
@@ -52,23 +52,23 @@ pub(in crate::peer) async fn answer(
         "/raft/probing" => probing(),
         "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
         "/members" => get_only(&request).unwrap_or_else(|| members(&shared)),
-        "/raft/stream" => Answer::text(Status::NotFound, texts::INVALID_PATH),
+        "/raft/stream" => PeerAnswer::text(SafeStatus::NotFound, texts::INVALID_PATH),
         path => match path.strip_prefix("/raft/stream/") {
             Some(rest) => get_only(&request).unwrap_or_else(|| stream(&shared, &request, rest)),
-            None => Answer::not_found(),
+            None => PeerAnswer::not_found(),
         },
     };
     Ok(answer.into_response())
 }
 
 /// A member dials one of its two streams.
-fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> Answer {
+fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> PeerAnswer {
     let Some((identity, version)) = shared.joined().filter(|_| *shared.is_active.borrow()) else {
-        return Answer::not_joined();
+        return PeerAnswer::not_joined();
     };
     let headers = handshake::response_headers(identity, version);
     match accept_stream(shared, request.headers(), rest, identity, version) {
-        Ok(stream) => Answer::stream(stream).with(headers),
+        Ok(stream) => PeerAnswer::stream(stream).with(headers),
         Err(refused) => refused.with(headers),
     }
 }
@@ -81,9 +81,9 @@ fn accept_stream(
     rest: &str,
     identity: Identity,
     version: Version,
-) -> Result<ServedStream, Answer> {
-    handshake::check_request(headers, identity, version).map_err(Answer::refusal)?;
-    let not_found = |text| Answer::text(Status::NotFound, text);
+) -> Result<ServedStream, PeerAnswer> {
+    handshake::check_request(headers, identity, version).map_err(PeerAnswer::refusal)?;
+    let not_found = |text| PeerAnswer::text(SafeStatus::NotFound, text);
     let (kind, from) = match rest.split_once('/') {
         Some(("msgapp", from)) => (StreamKind::MsgApp, from),
         Some(("message", from)) => (StreamKind::Message, from),
@@ -93,31 +93,31 @@ fn accept_stream(
     let link = shared
         .link(from)
         .ok_or_else(|| not_found(texts::SENDER_NOT_FOUND))?;
-    handshake::check_to(headers, identity).map_err(Answer::refusal)?;
+    handshake::check_to(headers, identity).map_err(PeerAnswer::refusal)?;
     shared.note_met();
     if kind == StreamKind::MsgApp && *shared.is_voter.borrow() {
         let text = "a voter that never votes";
-        return Err(Answer::text(Status::Unavailable, text));
+        return Err(PeerAnswer::text(SafeStatus::Unavailable, text));
     }
     tracing::debug!(member = %from, kind = kind.name(), "serving a stream");
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
 }
 
 /// An unknown sender is refused before its body is read.
-async fn post(shared: &Shared, request: Request<Incoming>) -> Result<Answer, Cut> {
+async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer, HangUp> {
     let (head, body) = request.into_parts();
     if head.method != Method::POST {
-        return Ok(Answer::only("POST"));
+        return Ok(PeerAnswer::only("POST"));
     }
     let accepts = *shared.is_active.borrow() || shared.acknowledges();
     let Some((identity, version)) = shared.joined().filter(|_| accepts) else {
-        return Ok(Answer::not_joined());
+        return Ok(PeerAnswer::not_joined());
     };
     let checked = handshake::check_request(&head.headers, identity, version);
     let link = handshake::sender(&head.headers).and_then(|from| shared.link(from));
     let answer = match (checked, link, head.uri.path()) {
-        (Err(refusal), ..) => Answer::refusal(refusal),
-        (Ok(()), None, _) => Answer::text(Status::NotFound, texts::SENDER_NOT_FOUND),
+        (Err(refusal), ..) => PeerAnswer::refusal(refusal),
+        (Ok(()), None, _) => PeerAnswer::text(SafeStatus::NotFound, texts::SENDER_NOT_FOUND),
         (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
         (Ok(()), Some(link), _) => snapshot::take(shared, body, identity, &link).await?,
     };
@@ -130,47 +130,54 @@ async fn read_posted(
     body: Incoming,
     identity: Identity,
     from: MemberId,
-) -> Answer {
+) -> PeerAnswer {
     let mut buffer = BodyBuffer::new(&shared.body_memory);
     let limit_bytes = shared.config.frame_bytes_max;
     match buffer.read_to_end(body, limit_bytes).await {
         Ok(bytes) => take_posted(shared, identity, from, bytes).await,
-        Err(BodyError::TooLong) => Answer::text(Status::TooLarge, "request body too large"),
-        Err(BodyError::NoRoom) => Answer::text(Status::Unavailable, "too many request bodies"),
+        Err(BodyError::TooLong) => PeerAnswer::text(SafeStatus::TooLarge, "request body too large"),
+        Err(BodyError::NoRoom) => {
+            PeerAnswer::text(SafeStatus::Unavailable, "too many request bodies")
+        }
         Err(BodyError::Broken | BodyError::TimedOut) => {
-            Answer::text(Status::BadRequest, texts::UNREADABLE_MESSAGE)
+            PeerAnswer::text(SafeStatus::BadRequest, texts::UNREADABLE_MESSAGE)
         }
     }
 }
 
-async fn take_posted(shared: &Shared, identity: Identity, from: MemberId, bytes: Bytes) -> Answer {
+async fn take_posted(
+    shared: &Shared,
+    identity: Identity,
+    from: MemberId,
+    bytes: Bytes,
+) -> PeerAnswer {
     shared.stats.bytes(Channel::Post).add(bytes.len());
     match codec::decode_message(bytes, shared.config.frame_bytes_max) {
         Ok(message) if message.to != identity.us.0 => {
             shared.take_message(identity.us, from, message).await;
-            Answer::text(Status::Refused, texts::REFUSED_MESSAGE)
+            PeerAnswer::text(SafeStatus::Refused, texts::REFUSED_MESSAGE)
         }
         Ok(message) => {
             shared.note_met();
             shared.take_message(identity.us, from, message).await;
-            Answer::taken()
+            PeerAnswer::taken()
         }
         Err(error) => {
             shared.report_unknown(from, &error).await;
-            Answer::text(Status::BadRequest, texts::UNDECODABLE_MESSAGE)
+            PeerAnswer::text(SafeStatus::BadRequest, texts::UNDECODABLE_MESSAGE)
         }
     }
 }
 
-fn probing() -> Answer {
+fn probing() -> PeerAnswer {
     let now = humantime::format_rfc3339_nanos(SystemTime::now());
-    Answer::json(&json!({ "OK": true, "Now": now.to_string() }))
+    PeerAnswer::json(&json!({ "OK": true, "Now": now.to_string() }))
 }
 
 /// Answered from memory at once: up to 3.5 a leader waits for the answer without any limit.
-fn version(shared: &Shared) -> Answer {
+fn version(shared: &Shared) -> PeerAnswer {
     let Some(versions) = *shared.versions.borrow() else {
-        return Answer::not_found();
+        return PeerAnswer::not_found();
     };
     let mut json = json!({
         "etcdserver": versions.server.to_string(),
@@ -179,18 +186,18 @@ fn version(shared: &Shared) -> Answer {
     if let Some(storage) = versions.storage {
         json["storage"] = storage.to_string().into();
     }
-    Answer::json(&json)
+    PeerAnswer::json(&json)
 }
 
 /// A new member believes the first list that it gets, and exits if it is not in it. Ours is always
 /// a moment old; after an error it asks the next member.
-fn members(shared: &Shared) -> Answer {
+fn members(shared: &Shared) -> PeerAnswer {
     let text = shared
         .joined()
         .map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
-    Answer::text(Status::Unavailable, text)
+    PeerAnswer::text(SafeStatus::Unavailable, text)
 }
 
-fn get_only(request: &Request<Incoming>) -> Option<Answer> {
-    (request.method() != Method::GET).then(|| Answer::only("GET"))
+fn get_only(request: &Request<Incoming>) -> Option<PeerAnswer> {
+    (request.method() != Method::GET).then(|| PeerAnswer::only("GET"))
 }

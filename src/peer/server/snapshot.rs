@@ -31,16 +31,16 @@ use bytes::BytesMut;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::answer::{Answer, Cut, Status};
+use super::answer::{HangUp, PeerAnswer, SafeStatus};
 use super::body::{BodyError, next_piece};
 use super::envelope::{self, Envelope};
 use crate::peer::handshake::Identity;
 use crate::peer::inbound::Inbound;
 use crate::peer::kind::MessageKind;
-use crate::peer::link::Link;
+use crate::peer::link::MemberLink;
 use crate::peer::shared::Shared;
-use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, Writer};
-use crate::peer::snapshot::transfer::{Refused, Transfer, pause};
+use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, SpoolWriter};
+use crate::peer::snapshot::transfer::{OfferRefused, Transfer, pause};
 use crate::peer::snapshot::{Meter, Received};
 use crate::peer::stats::Channel;
 
@@ -54,8 +54,8 @@ pub(super) async fn take(
     shared: &Shared,
     mut body: Incoming,
     identity: Identity,
-    link: &Arc<Link>,
-) -> Result<Answer, Cut> {
+    link: &Arc<MemberLink>,
+) -> Result<PeerAnswer, HangUp> {
     let permit = link.snapshots.try_acquire();
     if permit.is_err() && !shared.acknowledges() {
         return hold_and_cut(shared, link).await;
@@ -63,37 +63,39 @@ pub(super) async fn take(
     wait_for_turn(shared, link).await?;
     let envelope = match envelope::read(shared, &mut body, identity, link.id).await {
         Ok(envelope) => envelope,
-        Err(envelope::Error::Codec(error)) if shared.report_unknown(link.id, &error).await => {
+        Err(envelope::EnvelopeError::Codec(error))
+            if shared.report_unknown(link.id, &error).await =>
+        {
             return hold_until_muted(shared, link).await;
         }
         Err(error) => {
             tracing::warn!(member = %link.id, %error, "not a snapshot");
             pause(&shared.config, link);
             until_ended(link, sleep(shared.config.hold_after_mute)).await?;
-            return Ok(Answer::text(Status::BadRequest, error.text()));
+            return Ok(PeerAnswer::text(SafeStatus::BadRequest, error.text()));
         }
     };
     shared.note_received(link.id, MessageKind::Snap, &envelope.message);
     if shared.acknowledges() {
         // The leader continues from the snapshot's index, however the request ends.
         shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
-        return Err(Cut);
+        return Err(HangUp);
     }
     let (from, index) = (link.id, envelope.offer.index);
     if shared.send_early(from) {
         tracing::debug!(%from, %index, "refused a snapshot: an earlier one is installed");
-        return Err(Cut);
+        return Err(HangUp);
     }
     match shared.transfers.begin(shared, link, envelope.offer) {
         Ok(transfer) => {
             tracing::debug!(%from, %index, "receiving a snapshot");
             take_one(shared, body, envelope, transfer, link).await
         }
-        Err(refused @ Refused::Stale { .. }) => {
+        Err(refused @ OfferRefused::Stale { .. }) => {
             tracing::debug!(%from, %index, %refused, "refused a snapshot");
-            Err(Cut)
+            Err(HangUp)
         }
-        Err(refused @ Refused::SecondLeader { .. }) => {
+        Err(refused @ OfferRefused::SecondLeader { .. }) => {
             tracing::warn!(member = %from, %index, reason = %refused, "refused a snapshot");
             pause(&shared.config, link);
             hold_and_cut(shared, link).await
@@ -101,22 +103,22 @@ pub(super) async fn take(
     }
 }
 
-async fn until_ended<T>(link: &Link, work: impl Future<Output = T>) -> Result<T, Cut> {
+async fn until_ended<T>(link: &MemberLink, work: impl Future<Output = T>) -> Result<T, HangUp> {
     tokio::select! {
         biased;
-        () = link.ended.cancelled() => Err(Cut),
+        () = link.ended.cancelled() => Err(HangUp),
         done = work => Ok(done),
     }
 }
 
-async fn hold_and_cut(shared: &Shared, link: &Link) -> Result<Answer, Cut> {
+async fn hold_and_cut(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
     until_ended(link, sleep(shared.config.hold_after_mute)).await?;
-    Err(Cut)
+    Err(HangUp)
 }
 
 /// While all members, or this one, get no answers, a request is held unread, and cut once the
 /// leader may count us as inactive.
-async fn wait_for_turn(shared: &Shared, link: &Link) -> Result<(), Cut> {
+async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp> {
     let hold = shared.config.hold_after_mute;
     let mut muted = shared.muted_since.subscribe();
     loop {
@@ -140,25 +142,25 @@ async fn wait_for_turn(shared: &Shared, link: &Link) -> Result<(), Cut> {
             }
         };
         if until_ended(link, waited).await? && is_cut {
-            return Err(Cut);
+            return Err(HangUp);
         }
     }
 }
 
 /// Waits until we have been muted for long enough.
-async fn hold_until_muted(shared: &Shared, link: &Link) -> Result<Answer, Cut> {
+async fn hold_until_muted(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
     let mut muted = shared.muted_since.subscribe();
     loop {
         let waited = async { muted.wait_for(Option::is_some).await.is_ok() };
         if !until_ended(link, waited).await? {
-            return Err(Cut);
+            return Err(HangUp);
         }
         wait_for_turn(shared, link).await?;
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum TransferError {
     #[error("it broke off after {bytes} bytes")]
     Truncated { bytes: u64 },
     #[error("less than {PROGRESS_BYTES_MIN} bytes came within {within:?}, {bytes} in all")]
@@ -171,7 +173,7 @@ enum Failure {
     #[error("it has no database")]
     Empty,
     #[error(transparent)]
-    Spool(#[from] spool::Error),
+    Spool(#[from] spool::SpoolError),
 }
 
 /// hyper drops the future of a request whose connection closes.
@@ -189,8 +191,8 @@ async fn take_one(
     body: Incoming,
     envelope: Envelope,
     transfer: Arc<Transfer>,
-    link: &Link,
-) -> Result<Answer, Cut> {
+    link: &MemberLink,
+) -> Result<PeerAnswer, HangUp> {
     let _guard = DisconnectOnDrop(&transfer);
     let deliver = async {
         match receive(shared, body, envelope.rest, &transfer).await {
@@ -209,10 +211,10 @@ async fn take_one(
     }
     if let Some(cancelled) = transfer.cancelled() {
         tracing::info!(member = %link.id, reason = %cancelled, "cancelled a leader's snapshot");
-        return Err(Cut);
+        return Err(HangUp);
     }
     if transfer.is_installed() {
-        return Ok(Answer::taken());
+        return Ok(PeerAnswer::taken());
     }
     hold_and_cut(shared, link).await
 }
@@ -223,15 +225,15 @@ async fn receive(
     mut body: Incoming,
     mut block: BytesMut,
     transfer: &Transfer,
-) -> Result<SpoolFile, Failure> {
+) -> Result<SpoolFile, TransferError> {
     let config = &shared.config;
     let limit_bytes = config.snapshot_bytes_max;
     let within = config.snapshot_silence;
     let spool = Spool {
-        folder: config.spool.clone().ok_or(spool::Error::NoFolder)?,
+        folder: config.spool.clone().ok_or(spool::SpoolError::NoFolder)?,
         free_bytes_min: config.spool_free_bytes_min,
     };
-    let mut writer = Writer::begin(spool, transfer.name());
+    let mut writer = SpoolWriter::begin(spool, transfer.name());
     let mut meter = Meter::new(Instant::now().into_std());
     let (mut bytes, mut piece_bytes) = (0, block.len());
     let (mut period_start, mut bytes_before) = (Instant::now(), 0);
@@ -241,7 +243,7 @@ async fn receive(
         let rate = meter.note(Instant::now().into_std(), piece_bytes as u64);
         transfer.advance(bytes, rate);
         if bytes > limit_bytes {
-            return Err(Failure::TooLarge { limit_bytes });
+            return Err(TransferError::TooLarge { limit_bytes });
         }
         if block.len() >= BLOCK_BYTES {
             writer.write(block.freeze()).await?;
@@ -250,16 +252,16 @@ async fn receive(
         }
         let piece = match next_piece(&mut body, within).await {
             Ok(Some(piece)) => piece,
-            Ok(None) if bytes == 0 => return Err(Failure::Empty),
+            Ok(None) if bytes == 0 => return Err(TransferError::Empty),
             Ok(None) => break,
-            Err(BodyError::TimedOut) => return Err(Failure::Slow { bytes, within }),
+            Err(BodyError::TimedOut) => return Err(TransferError::Slow { bytes, within }),
             Err(BodyError::Broken | BodyError::TooLong | BodyError::NoRoom) => {
-                return Err(Failure::Truncated { bytes });
+                return Err(TransferError::Truncated { bytes });
             }
         };
         if period_start.elapsed() >= within {
             if bytes - bytes_before < PROGRESS_BYTES_MIN {
-                return Err(Failure::Slow { bytes, within });
+                return Err(TransferError::Slow { bytes, within });
             }
             (period_start, bytes_before) = (Instant::now(), bytes);
         }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::peer::link::{Link, StreamKind};
+use crate::peer::link::{MemberLink, StreamKind};
 use crate::peer::shared::Shared;
 
 /// Messages for the member as they come, and a link heartbeat at once and then regularly.
@@ -26,7 +26,7 @@ pub(super) struct ServedStream {
 }
 
 impl ServedStream {
-    pub(super) fn new(shared: Arc<Shared>, link: &Arc<Link>, kind: StreamKind) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, link: &Arc<MemberLink>, kind: StreamKind) -> Self {
         let mut heartbeat = interval(shared.config.link_heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         shared.stats.streams_served.increment();

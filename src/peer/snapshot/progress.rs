@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct TransferProgress {
     pub from: MemberId,
     /// The leader's term.
     pub term: Term,
@@ -16,11 +16,11 @@ pub struct Progress {
     /// Bytes of the database in the last second or so.
     pub bytes_per_second: u64,
     pub began: Instant,
-    pub phase: Phase,
+    pub phase: TransferPhase,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum TransferPhase {
     Receiving,
     /// Fully spooled, and not installed yet.
     Held,

@@ -31,7 +31,7 @@ const PARTIAL: &str = "part";
 const WHOLE: &str = "db";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum SpoolError {
     #[error("no spool folder is configured")]
     NoFolder,
     #[error(
@@ -55,8 +55,8 @@ pub(crate) enum Error {
     Abandoned,
 }
 
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |source| Error::Io {
+fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
+    move |source| SpoolError::Io {
         what,
         path: path.to_owned(),
         source,
@@ -65,7 +65,7 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error 
 
 /// Names a transfer in the spool.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Name {
+pub(crate) struct SpoolName {
     pub(crate) term: Term,
     pub(crate) index: RaftIndex,
     pub(crate) from: MemberId,
@@ -73,7 +73,7 @@ pub(crate) struct Name {
     pub(crate) number: u64,
 }
 
-impl Name {
+impl SpoolName {
     fn path(self, folder: &Path, ending: &str) -> PathBuf {
         let Self {
             term,
@@ -96,7 +96,7 @@ impl Name {
 }
 
 /// The primary's data and password hashes are in there: only its owner may read it.
-fn make_folder(folder: &Path) -> Result<(), Error> {
+fn make_folder(folder: &Path) -> Result<(), SpoolError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(io_error("create", folder))
 }
@@ -108,12 +108,12 @@ fn options() -> OpenOptions {
 }
 
 /// Removes the files that an earlier process left, and returns their number.
-pub(crate) fn clear(folder: &Path) -> Result<usize, Error> {
+pub(crate) fn clear(folder: &Path) -> Result<usize, SpoolError> {
     let mut count = 0;
     make_folder(folder)?;
     for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
         let path = entry.map_err(io_error("list", folder))?.path();
-        if Name::is_one(&path) {
+        if SpoolName::is_one(&path) {
             fs::remove_file(&path).map_err(io_error("remove", &path))?;
             count += 1;
         }
@@ -166,9 +166,9 @@ pub(crate) struct Spool {
 
 /// A file being written by a thread of its own.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct SpoolWriter {
     blocks: mpsc::Sender<Block>,
-    done: JoinHandle<Result<SpoolFile, Error>>,
+    done: JoinHandle<Result<SpoolFile, SpoolError>>,
 }
 
 #[derive(Debug)]
@@ -178,9 +178,9 @@ enum Block {
     End,
 }
 
-impl Writer {
-    /// Dropping the writer before [`Writer::finish`] removes the file.
-    pub(crate) fn begin(spool: Spool, name: Name) -> Self {
+impl SpoolWriter {
+    /// Dropping the writer before [`SpoolWriter::finish`] removes the file.
+    pub(crate) fn begin(spool: Spool, name: SpoolName) -> Self {
         let (blocks, queue) = mpsc::channel(BLOCKS_MAX);
         let done = spawn_blocking(move || write(&spool, name, queue));
         Self { blocks, done }
@@ -190,26 +190,30 @@ impl Writer {
     ///
     /// # Cancel safety
     /// The block may be lost, and the file with it.
-    pub(crate) async fn write(&mut self, block: Bytes) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, block: Bytes) -> Result<(), SpoolError> {
         if self.blocks.send(Block::Data(block)).await.is_ok() {
             return Ok(());
         }
-        self.join().await.and(Err(Error::Abandoned))
+        self.join().await.and(Err(SpoolError::Abandoned))
     }
 
     /// Waits until all of it is on the disk, under its final name.
-    pub(crate) async fn finish(mut self) -> Result<SpoolFile, Error> {
+    pub(crate) async fn finish(mut self) -> Result<SpoolFile, SpoolError> {
         // If the thread has ended already, joining it tells why.
         let _ = self.blocks.send(Block::End).await;
         self.join().await
     }
 
-    async fn join(&mut self) -> Result<SpoolFile, Error> {
-        (&mut self.done).await.unwrap_or(Err(Error::Abandoned))
+    async fn join(&mut self) -> Result<SpoolFile, SpoolError> {
+        (&mut self.done).await.unwrap_or(Err(SpoolError::Abandoned))
     }
 }
 
-fn write(spool: &Spool, name: Name, queue: mpsc::Receiver<Block>) -> Result<SpoolFile, Error> {
+fn write(
+    spool: &Spool,
+    name: SpoolName,
+    queue: mpsc::Receiver<Block>,
+) -> Result<SpoolFile, SpoolError> {
     let folder = &spool.folder;
     make_folder(folder)?;
     check_space(spool, 0)?;
@@ -233,10 +237,10 @@ fn write_blocks(
     mut file: &File,
     spooled: &mut SpoolFile,
     mut queue: mpsc::Receiver<Block>,
-) -> Result<(), Error> {
+) -> Result<(), SpoolError> {
     loop {
         match queue.blocking_recv() {
-            None => return Err(Error::Abandoned),
+            None => return Err(SpoolError::Abandoned),
             Some(Block::End) => return Ok(()),
             Some(Block::Data(block)) => {
                 check_space(spool, spooled.bytes)?;
@@ -250,12 +254,12 @@ fn write_blocks(
 }
 
 /// A full disk has the same remedy as one that is nearly full.
-fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> Error {
+fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolError {
     let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     if !full.contains(&error.kind()) {
         return io_error("write", &spooled.path)(error);
     }
-    Error::NoSpace {
+    SpoolError::NoSpace {
         folder: spool.folder.clone(),
         free_bytes: 0,
         free_bytes_min: spool.free_bytes_min,
@@ -264,7 +268,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> Error {
 }
 
 /// Called for each block, because the length of the database is not transmitted.
-fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), Error> {
+fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
     let folder = &spool.folder;
     let disk = rustix::fs::statvfs(folder)
         .map_err(|error| io_error("ask for the free space of", folder)(error.into()))?;
@@ -272,7 +276,7 @@ fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), Error> {
     if free_bytes >= spool.free_bytes_min {
         return Ok(());
     }
-    Err(Error::NoSpace {
+    Err(SpoolError::NoSpace {
         folder: folder.clone(),
         free_bytes,
         free_bytes_min: spool.free_bytes_min,
@@ -286,7 +290,7 @@ mod tests {
 
     use super::*;
 
-    const NAME: Name = Name {
+    const NAME: SpoolName = SpoolName {
         term: Term(5),
         index: RaftIndex(1000),
         from: MemberId(0x535b),
@@ -319,7 +323,7 @@ mod tests {
     async fn a_file_has_its_name_once_it_is_whole_and_goes_with_its_value() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
-        let mut writer = Writer::begin(spool.clone(), NAME);
+        let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one ")).await.unwrap();
         until(|| spool.folder.exists() && !names(&spool).is_empty()).await;
         assert_eq!(names(&spool), ["5-1000-535b-3.part"]);
@@ -341,7 +345,7 @@ mod tests {
     async fn what_is_not_finished_goes() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
-        let mut writer = Writer::begin(spool.clone(), NAME);
+        let mut writer = SpoolWriter::begin(spool.clone(), NAME);
         writer.write(Bytes::from_static(b"one")).await.unwrap();
         until(|| spool.folder.exists() && !names(&spool).is_empty()).await;
         drop(writer);
@@ -355,11 +359,11 @@ mod tests {
             free_bytes_min: u64::MAX,
             ..spool(folder.path())
         };
-        let error = Writer::begin(spool.clone(), NAME)
+        let error = SpoolWriter::begin(spool.clone(), NAME)
             .finish()
             .await
             .unwrap_err();
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert!(matches!(error, SpoolError::NoSpace { .. }), "{error}");
         assert!(error.to_string().contains("make room there"), "{error}");
         assert!(names(&spool).is_empty());
     }
@@ -378,7 +382,7 @@ mod tests {
             .unwrap();
         let error = write_blocks(&spool, &full, &mut spooled, queue).unwrap_err();
         assert!(
-            matches!(error, Error::NoSpace { free_bytes: 0, .. }),
+            matches!(error, SpoolError::NoSpace { free_bytes: 0, .. }),
             "{error}"
         );
     }
@@ -388,7 +392,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         fs::write(&spool.folder, "a file").unwrap();
-        let mut writer = Writer::begin(spool, NAME);
+        let mut writer = SpoolWriter::begin(spool, NAME);
         let error = loop {
             // The first ones are only queued.
             if let Err(error) = writer.write(Bytes::from_static(b"x")).await {

@@ -9,11 +9,11 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use super::progress::{Cancelled, Phase, Progress};
-use super::spool::Name;
+use super::progress::{Cancelled, TransferPhase, TransferProgress};
+use super::spool::SpoolName;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
-use crate::peer::config::Config;
-use crate::peer::link::{Link, lock};
+use crate::peer::config::TransportConfig;
+use crate::peer::link::{MemberLink, lock};
 use crate::peer::shared::Shared;
 use crate::peer::stats::Stats;
 
@@ -28,7 +28,7 @@ pub struct Offer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum OfferRefused {
     #[error("its term {term} has passed, {newest} has begun")]
     Stale { term: Term, newest: Term },
     #[error("member {other} sends one in the same term")]
@@ -57,31 +57,31 @@ impl Transfers {
     pub(crate) fn begin(
         &self,
         shared: &Shared,
-        link: &Arc<Link>,
+        link: &Arc<MemberLink>,
         offer: Offer,
-    ) -> Result<Arc<Transfer>, Refused> {
+    ) -> Result<Arc<Transfer>, OfferRefused> {
         let (newest, ref mut latest) = *lock(&self.0);
         let term = offer.term;
         if term < newest {
-            return Err(Refused::Stale { term, newest });
+            return Err(OfferRefused::Stale { term, newest });
         }
         if let Some(previous) = latest {
             let other = previous.offer.from;
             let is_open = previous.state.borrow().is_open();
             if is_open && previous.offer.term == term && other != offer.from {
-                return Err(Refused::SecondLeader { other });
+                return Err(OfferRefused::SecondLeader { other });
             }
             previous.cancel(Cancelled::Replaced);
             previous.state.send_modify(|state| state.is_latest = false);
         }
-        let progress = Progress {
+        let progress = TransferProgress {
             from: offer.from,
             term,
             index: offer.index,
             bytes: 0,
             bytes_per_second: 0,
             began: Instant::now(),
-            phase: Phase::Receiving,
+            phase: TransferPhase::Receiving,
         };
         let transfer = Arc::new(Transfer {
             offer,
@@ -105,14 +105,14 @@ pub(crate) struct Transfer {
     pub(crate) offer: Offer,
     number: u64,
     state: watch::Sender<TransferState>,
-    link: Arc<Link>,
-    config: Arc<Config>,
+    link: Arc<MemberLink>,
+    config: Arc<TransportConfig>,
     stats: Arc<Stats>,
 }
 
 #[derive(Debug)]
 struct TransferState {
-    progress: Progress,
+    progress: TransferProgress,
     /// Separate from the phase: a spooled database is installed even if its request is cancelled.
     cancelled: Option<Cancelled>,
     is_latest: bool,
@@ -121,13 +121,17 @@ struct TransferState {
 impl TransferState {
     /// True while the outcome of the leader's request is undecided.
     fn is_open(&self) -> bool {
-        self.cancelled.is_none() && matches!(self.progress.phase, Phase::Receiving | Phase::Held)
+        self.cancelled.is_none()
+            && matches!(
+                self.progress.phase,
+                TransferPhase::Receiving | TransferPhase::Held
+            )
     }
 }
 
 impl Transfer {
-    pub(crate) fn name(&self) -> Name {
-        Name {
+    pub(crate) fn name(&self) -> SpoolName {
+        SpoolName {
             term: self.offer.term,
             index: self.offer.index,
             from: self.offer.from,
@@ -135,7 +139,7 @@ impl Transfer {
         }
     }
 
-    pub(crate) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> TransferProgress {
         self.state.borrow().progress.clone()
     }
 
@@ -144,7 +148,7 @@ impl Transfer {
     }
 
     pub(crate) fn is_installed(&self) -> bool {
-        self.progress().phase == Phase::Installed
+        self.progress().phase == TransferPhase::Installed
     }
 
     /// Waits until the transfer is installed, has failed or is cancelled. Cancel safe.
@@ -163,8 +167,8 @@ impl Transfer {
             if state.is_open() {
                 state.cancelled = Some(why);
                 self.stats.snapshots_cancelled.increment();
-                if state.progress.phase == Phase::Receiving {
-                    state.progress.phase = Phase::Cancelled(why);
+                if state.progress.phase == TransferPhase::Receiving {
+                    state.progress.phase = TransferPhase::Cancelled(why);
                 }
             }
         });
@@ -173,7 +177,7 @@ impl Transfer {
     /// The leader's request is gone. If the database is incomplete, that is a failure.
     pub(crate) fn disconnect(&self) {
         self.cancel(Cancelled::Disconnected);
-        if self.progress().phase == Phase::Cancelled(Cancelled::Disconnected) {
+        if self.progress().phase == TransferPhase::Cancelled(Cancelled::Disconnected) {
             self.fail(&Cancelled::Disconnected);
         }
     }
@@ -193,13 +197,13 @@ impl Transfer {
         let seconds = self.progress().began.elapsed().as_secs_f64();
         tracing::info!(member = %from, %index, bytes, seconds, "received a snapshot");
         self.stats.snapshots_received.increment();
-        self.enter(Phase::Held);
+        self.enter(TransferPhase::Held);
     }
 
     pub(crate) fn installed(&self) {
         self.link.pauses().reset();
         self.stats.snapshots_installed.increment();
-        self.enter(Phase::Installed);
+        self.enter(TransferPhase::Installed);
     }
 
     /// Pauses our answers to the leader so that it does not start over at once, unless we have
@@ -215,17 +219,17 @@ impl Transfer {
         let retry_seconds = (pause(&self.config, &self.link) - Instant::now()).as_secs_f64();
         tracing::warn!(member = %from, %index, reason = %why, retry_seconds, "snapshot transfer failed");
         let why = why.to_string();
-        self.enter(Phase::Failed { why });
+        self.enter(TransferPhase::Failed { why });
         self.stats.snapshots_failed.increment();
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter(&self, phase: TransferPhase) {
         self.state.send_modify(|state| state.progress.phase = phase);
     }
 }
 
 /// Leaves a member without answers for a while; returns until when.
-pub(crate) fn pause(config: &Config, link: &Link) -> Instant {
+pub(crate) fn pause(config: &TransportConfig, link: &MemberLink) -> Instant {
     let (min, max) = (config.snapshot_retry_min, config.snapshot_retry_max);
     link.pauses().begin(Instant::now(), min, max).until
 }

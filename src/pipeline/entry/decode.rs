@@ -6,8 +6,8 @@ use prost::Message as _;
 use super::error::{Error, Problem};
 use super::{Committed, Entry, Header, LeftOut, Op};
 use crate::etcd::pb::{etcdpb, raftpb};
-use crate::etcd::schema::{self, Finding, Schema};
-use crate::etcd::wire::{Fields, Wire};
+use crate::etcd::schema::{self, Schema, SchemaError};
+use crate::etcd::wire::{Wire, WireFields};
 
 /// Decodes one committed entry.
 ///
@@ -60,7 +60,7 @@ fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), Problem> {
     schema.check(name, data).map_err(|finding| found(&finding))
 }
 
-fn found(finding: &Finding) -> Problem {
+fn found(finding: &SchemaError) -> Problem {
     Problem::Content {
         finding: finding.to_string(),
     }
@@ -86,7 +86,7 @@ fn decode_conf_change(committed: &Committed) -> Result<Op, Problem> {
 /// True if the entry is a request of the v2 API without a wrapper: id, then a method by its name.
 /// In a v3 request no text can stand at that place.
 fn is_v2(data: &[u8]) -> bool {
-    let mut fields = Fields::of(data);
+    let mut fields = WireFields::of(data);
     let id = fields.next();
     let method = fields.next();
     match (id, method) {

@@ -626,7 +626,7 @@ fn nesting_has_a_limit() {
     assert_eq!(
         problem(0, nested(deepest + 1).encode_to_vec()),
         Problem::Content {
-            finding: schema::Finding::TooDeep.to_string()
+            finding: schema::SchemaError::TooDeep.to_string()
         }
     );
 }

@@ -16,24 +16,25 @@ use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
 use crate::etcd::wal::{
-    self, Directory, End, HardState, Metadata, SegmentName, Segments as _, Snapshot, Wal, Writer,
+    self, Directory, HardState, Metadata, SegmentName, Segments as _, Snapshot, Wal, WalEnd,
+    WalWriter,
 };
 use crate::pipeline::CommittedEntry;
 
 #[derive(Debug)]
-pub(super) struct Files<'a> {
+pub(super) struct CaptureFiles<'a> {
     path: &'a Path,
     _lock: File,
-    writer: Writer,
+    writer: WalWriter,
     /// The last entry in them.
     last: (RaftIndex, Term),
     /// Number of the next file.
     sequence: u64,
-    open: Option<Open>,
+    open: Option<OpenSegment>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenSegment {
     file: File,
     bytes: u64,
     release: Option<Version>,
@@ -43,11 +44,11 @@ struct Open {
 const FILE_BYTES: u64 = 64_000_000;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(super) enum CaptureError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Wal(#[from] wal::Error),
+    Wal(#[from] wal::WalError),
     #[error("another process writes to it: name another directory")]
     Locked,
     #[error(
@@ -69,18 +70,18 @@ pub(super) enum Error {
     },
 }
 
-impl<'a> Files<'a> {
-    pub(super) fn open(path: &'a Path, us: Metadata) -> Result<Self, Error> {
+impl<'a> CaptureFiles<'a> {
+    pub(super) fn open(path: &'a Path, us: Metadata) -> Result<Self, CaptureError> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let lock = File::create(path.join("lock"))?;
         lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => Error::Locked,
+            TryLockError::WouldBlock => CaptureError::Locked,
             TryLockError::Error(error) => error.into(),
         })?;
         let mut files = Self {
             path,
             _lock: lock,
-            writer: Writer::new(us, 0),
+            writer: WalWriter::new(us, 0),
             last: (RaftIndex(0), Term(0)),
             sequence: 0,
             open: None,
@@ -90,15 +91,15 @@ impl<'a> Files<'a> {
             let wal = Wal::open(last_file)?;
             let found = wal.metadata();
             if found != us {
-                return Err(Error::OtherMember { found, us });
+                return Err(CaptureError::OtherMember { found, us });
             }
             match wal.end() {
-                End::Clean => {}
-                End::Torn { offset, .. } => {
+                WalEnd::Clean => {}
+                WalEnd::Torn { offset, .. } => {
                     let path = path.join(name.to_string());
                     File::options().write(true).open(path)?.set_len(*offset)?;
                 }
-                End::Suspect { .. } => return Err(Error::Damaged(name)),
+                WalEnd::Suspect { .. } => return Err(CaptureError::Damaged(name)),
             }
             files.writer = wal.writer();
             files.last = wal.last().unwrap_or_default();
@@ -114,7 +115,7 @@ impl<'a> Files<'a> {
         &mut self,
         mut place: Snapshot,
         entries: &[CommittedEntry],
-    ) -> Result<(), Error> {
+    ) -> Result<(), CaptureError> {
         let (index, theirs) = self.last;
         let known = entries.partition_point(|entry| entry.entry.index <= index);
         let (known, new) = entries.split_at(known);
@@ -126,7 +127,7 @@ impl<'a> Files<'a> {
         }
         let ours = place.term;
         if ours < theirs || (ours != theirs && place.index == index) {
-            return Err(Error::History {
+            return Err(CaptureError::History {
                 index,
                 theirs,
                 ours,
@@ -167,7 +168,11 @@ impl<'a> Files<'a> {
     }
 
     /// Ends a file and begins the next one, which continues from `place`.
-    fn begin_file(&mut self, full: Option<Open>, place: &Snapshot) -> Result<Open, Error> {
+    fn begin_file(
+        &mut self,
+        full: Option<OpenSegment>,
+        place: &Snapshot,
+    ) -> Result<OpenSegment, CaptureError> {
         if let Some(full) = full {
             full.file.sync_data()?;
         }
@@ -197,14 +202,14 @@ impl<'a> Files<'a> {
         file.sync_data()?;
         std::fs::rename(unfinished, self.path.join(name.to_string()))?;
         self.sequence += 1;
-        Ok(Open {
+        Ok(OpenSegment {
             file,
             bytes: head.len() as u64,
             release: place.release,
         })
     }
 
-    pub(super) fn finish(self) -> Result<(), Error> {
+    pub(super) fn finish(self) -> Result<(), CaptureError> {
         if let Some(open) = self.open {
             open.file.sync_data()?;
         }
@@ -255,8 +260,8 @@ mod tests {
         path: &Path,
         place: Snapshot,
         indexes: std::ops::RangeInclusive<u64>,
-    ) -> Result<(), Error> {
-        let mut files = Files::open(path, US)?;
+    ) -> Result<(), CaptureError> {
+        let mut files = CaptureFiles::open(path, US)?;
         let term = place.term.0.max(2);
         files.write(place, &entries(indexes, term))?;
         files.finish()
@@ -291,13 +296,13 @@ mod tests {
         assert_eq!(open(path).files().len(), 1);
         write(path, place(3, 2), 4..=7).unwrap();
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4, 5, 6, 7]);
-        assert_eq!(open(path).end(), &End::Clean);
+        assert_eq!(open(path).end(), &WalEnd::Clean);
     }
 
     #[test]
     fn a_new_release_and_missing_entries_are_noted() {
         let folder = tempfile::tempdir().unwrap();
-        let mut files = Files::open(folder.path(), US).unwrap();
+        let mut files = CaptureFiles::open(folder.path(), US).unwrap();
         let mut changed = entries(1..=2, 2);
         let group = ConfState::from((vec![1, 2], vec![8]));
         changed[1].members = Some(group);
@@ -328,21 +333,27 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         write(path, place(0, 0), 1..=5).unwrap();
-        let held = Files::open(path, US).unwrap();
-        assert!(matches!(Files::open(path, US), Err(Error::Locked)));
+        let held = CaptureFiles::open(path, US).unwrap();
+        assert!(matches!(
+            CaptureFiles::open(path, US),
+            Err(CaptureError::Locked)
+        ));
         drop(held);
         let other = Metadata {
             member: MemberId(9),
             ..US
         };
-        let error = Files::open(path, other).unwrap_err().to_string();
+        let error = CaptureFiles::open(path, other).unwrap_err().to_string();
         let words = "it holds the log of member 8 of cluster 7, and we are member 9";
         assert!(error.starts_with(words), "{error}");
         // Another history, at the last entry and after it.
         for start in [place(5, 3), place(4, 3), place(9, 1)] {
             let next = start.index.0 + 1;
             let error = write(path, start, next..=next + 1);
-            assert!(matches!(error, Err(Error::History { .. })), "{error:?}");
+            assert!(
+                matches!(error, Err(CaptureError::History { .. })),
+                "{error:?}"
+            );
         }
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4, 5]);
     }

@@ -20,11 +20,11 @@ use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
 use crate::etcd::wal::{Metadata, Snapshot};
 use crate::pipeline::CommittedEntry;
-use files::Files;
+use files::CaptureFiles;
 
 #[derive(Debug)]
 pub struct Capture {
-    batches: mpsc::UnboundedSender<Batch>,
+    batches: mpsc::UnboundedSender<CaptureBatch>,
     /// A permit for each byte that may wait for the disk.
     room: Arc<Semaphore>,
     /// Dropped at the end, after which a disk that fails is not tried again.
@@ -36,7 +36,7 @@ pub struct Capture {
 }
 
 #[derive(Debug)]
-struct Batch {
+struct CaptureBatch {
     /// The entry before the first one.
     place: Snapshot,
     entries: Vec<CommittedEntry>,
@@ -61,7 +61,7 @@ impl Capture {
         let thread = std::thread::Builder::new().name("capture".to_owned());
         thread.spawn(move || {
             let path = folder_of(path);
-            let log = Log {
+            let log = CaptureThread {
                 path: &path,
                 member,
                 retries: &retries,
@@ -110,7 +110,7 @@ impl Capture {
             return;
         };
         self.is_late = false;
-        let batch = Batch {
+        let batch = CaptureBatch {
             place,
             entries: entries.to_vec(),
             _room: room,
@@ -149,30 +149,30 @@ fn folder_of(path: PathBuf) -> PathBuf {
 }
 
 /// The thread's side.
-struct Log<'a> {
+struct CaptureThread<'a> {
     path: &'a Path,
     member: Metadata,
     retries: &'a blocking::Receiver<Infallible>,
     /// None after an error: reopening the files shows how much was written.
-    files: Option<Files<'a>>,
+    files: Option<CaptureFiles<'a>>,
     /// The last error that was logged.
     said: String,
 }
 
-impl Log<'_> {
+impl CaptureThread<'_> {
     fn write_all(
         mut self,
-        mut batches: mpsc::UnboundedReceiver<Batch>,
-    ) -> Result<(), files::Error> {
+        mut batches: mpsc::UnboundedReceiver<CaptureBatch>,
+    ) -> Result<(), files::CaptureError> {
         let mut goes_on = self.persist(None);
         while goes_on && let Some(batch) = batches.blocking_recv() {
             goes_on = self.persist(Some(&batch));
         }
-        self.files.map_or(Ok(()), Files::finish)
+        self.files.map_or(Ok(()), CaptureFiles::finish)
     }
 
     /// Retries opening and writing until it succeeds; false if the process stops first.
-    fn persist(&mut self, batch: Option<&Batch>) -> bool {
+    fn persist(&mut self, batch: Option<&CaptureBatch>) -> bool {
         while let Err(error) = self.attempt(batch) {
             self.files = None;
             let error = error.to_string();
@@ -192,10 +192,12 @@ impl Log<'_> {
         true
     }
 
-    fn attempt(&mut self, batch: Option<&Batch>) -> Result<(), files::Error> {
+    fn attempt(&mut self, batch: Option<&CaptureBatch>) -> Result<(), files::CaptureError> {
         let files = match &mut self.files {
             Some(files) => files,
-            None => self.files.insert(Files::open(self.path, self.member)?),
+            None => self
+                .files
+                .insert(CaptureFiles::open(self.path, self.member)?),
         };
         match batch {
             Some(batch) => files.write(batch.place.clone(), &batch.entries),
@@ -262,7 +264,7 @@ mod tests {
         let path = file.join("log");
         // Each attempt is the last one.
         let (_, retries) = blocking::channel();
-        let mut log = Log {
+        let mut log = CaptureThread {
             path: &path,
             member: US,
             retries: &retries,
@@ -270,7 +272,7 @@ mod tests {
             said: String::new(),
         };
         let room = Arc::new(Semaphore::new(1));
-        let batch = Batch {
+        let batch = CaptureBatch {
             place: Snapshot::default(),
             entries: vec![entry(1)],
             _room: room.try_acquire_owned().unwrap(),

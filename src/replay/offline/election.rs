@@ -26,7 +26,7 @@ pub struct Candidate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct Election {
     /// The candidate whose log holds everything up to `bound`; None without a majority.
     pub winner: Option<usize>,
     /// The last entry that counts.
@@ -36,11 +36,11 @@ pub struct Decision {
 /// Decides which log counts, and how far. All that lies up to `known` is committed, and `voters`
 /// are those as of that index.
 #[must_use]
-pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candidate]) -> Decision {
+pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candidate]) -> Election {
     let present: BTreeSet<MemberId> = candidates.iter().map(|log| log.member).collect();
     let is_majority =
         |voters: &BTreeSet<MemberId>| voters.intersection(&present).count() * 2 > voters.len();
-    let undecided = Decision {
+    let undecided = Election {
         winner: None,
         bound: known,
     };
@@ -62,7 +62,7 @@ pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candi
         }
         let mut changes = log.changes.iter();
         let lost = changes.find(|(_, voters)| !is_majority(voters));
-        return Decision {
+        return Election {
             winner: Some(winner),
             bound: lost.map_or(log.last.1, |(index, _)| *index),
         };

@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 
 use super::committed::{committed, with_members};
-use super::error::Error;
+use super::error::RecoveryError;
 use super::member::MemberDir;
 use crate::etcd::ids::RaftIndex;
-use crate::etcd::wal::{Directory, Entries};
+use crate::etcd::wal::{Directory, WalEntries};
 use crate::learner::Membership;
 use crate::pipeline::CommittedEntry;
 
 /// Entries to read from one directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct LogSpan {
     pub(super) dir: usize,
     pub(super) first: RaftIndex,
     pub(super) last: RaftIndex,
@@ -21,15 +21,15 @@ pub(super) struct Piece {
 /// Committed entries, in order and without a gap. It ends with the first error.
 pub struct CommittedEntries<'a> {
     dirs: &'a [MemberDir],
-    pieces: VecDeque<Piece>,
-    open: Option<(&'a MemberDir, Entries<'a, Directory>)>,
+    pieces: VecDeque<LogSpan>,
+    open: Option<(&'a MemberDir, WalEntries<'a, Directory>)>,
     membership: Membership,
 }
 
 impl<'a> CommittedEntries<'a> {
     pub(super) fn new(
         dirs: &'a [MemberDir],
-        pieces: impl IntoIterator<Item = Piece>,
+        pieces: impl IntoIterator<Item = LogSpan>,
         membership: Membership,
     ) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl<'a> CommittedEntries<'a> {
         }
     }
 
-    fn advance(&mut self) -> Result<Option<CommittedEntry>, Error> {
+    fn advance(&mut self) -> Result<Option<CommittedEntry>, RecoveryError> {
         loop {
             if let Some((dir, entries)) = &mut self.open
                 && let Some(entry) = entries.next()
@@ -52,14 +52,14 @@ impl<'a> CommittedEntries<'a> {
             let Some(piece) = self.pieces.pop_front() else {
                 return Ok(None);
             };
-            let dir = self.dirs.get(piece.dir).ok_or(Error::NoDirectory)?;
+            let dir = self.dirs.get(piece.dir).ok_or(RecoveryError::NoDirectory)?;
             self.open = Some((dir, dir.entries(piece.first, piece.last)?));
         }
     }
 }
 
 impl Iterator for CommittedEntries<'_> {
-    type Item = Result<CommittedEntry, Error>;
+    type Item = Result<CommittedEntry, RecoveryError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = self.advance().transpose();

@@ -7,7 +7,7 @@ use crate::pipeline::entry;
 use crate::snapshot::{self, FileError};
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum RecoveryError {
     #[error("{what} {path}: {source}")]
     Io {
         what: &'static str,
@@ -15,7 +15,7 @@ pub enum Error {
         source: std::io::Error,
     },
     #[error("{dir}: {source}")]
-    Wal { dir: String, source: wal::Error },
+    Wal { dir: String, source: wal::WalError },
     #[error(
         "{dir}: WAL file {file}, offset {offset}: the log cannot be read beyond this point, and {what} \
          after it; a server would throw that away. Copy the files again if the member was running; \
@@ -32,7 +32,7 @@ pub enum Error {
     #[error("{path}: {source}")]
     Database {
         path: String,
-        source: Box<snapshot::Error>,
+        source: Box<snapshot::DatabaseError>,
     },
     #[error(
         "{dir}: the database holds the effect of entry {applied}, and the log ends at {last}: WAL \

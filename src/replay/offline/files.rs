@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::error::Error;
+use super::error::RecoveryError;
 use super::snap::{SnapError, SnapFile, SnapName};
 use crate::etcd::ids::RaftIndex;
 use crate::snapshot::{self, DbFile, Raft};
@@ -24,7 +24,7 @@ const SNAP_BYTES_MAX: u64 = 256 << 20;
 
 impl SnapFolder {
     /// Lists the snapshots of a data directory; a folder that is not there holds none.
-    pub(super) fn of(data_dir: &Path) -> Result<Self, Error> {
+    pub(super) fn of(data_dir: &Path) -> Result<Self, RecoveryError> {
         let nested = data_dir.join("member/snap");
         let path = if nested.is_dir() {
             nested
@@ -48,7 +48,10 @@ impl SnapFolder {
         self.names.iter().copied()
     }
 
-    pub(super) fn read(&self, name: SnapName) -> Result<Result<SnapFile, SnapError>, Error> {
+    pub(super) fn read(
+        &self,
+        name: SnapName,
+    ) -> Result<Result<SnapFile, SnapError>, RecoveryError> {
         let path = self.path.join(name.to_string());
         let file = File::open(&path).map_err(|error| io("open", &path, error))?;
         let mut bytes = Vec::new();
@@ -67,7 +70,10 @@ impl SnapFolder {
     ///
     /// # Source
     /// etcd `server/storage/backend.go`, `RecoverSnapshotBackend`.
-    pub(super) fn database(&self, start: RaftIndex) -> Result<Option<Database>, Error> {
+    pub(super) fn database(
+        &self,
+        start: RaftIndex,
+    ) -> Result<Option<MemberDatabase>, RecoveryError> {
         let Some(database) = open_database(&self.path.join("db"))? else {
             return Ok(None);
         };
@@ -81,13 +87,13 @@ impl SnapFolder {
 
 /// A member's database. No etcd can open it as long as this is held.
 #[derive(Debug)]
-pub struct Database {
+pub struct MemberDatabase {
     pub path: PathBuf,
     pub file: DbFile,
     pub position: Raft,
 }
 
-fn open_database(path: &Path) -> Result<Option<Database>, Error> {
+fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {
     let shown = || path.display().to_string();
     match path.try_exists() {
         Ok(true) => {}
@@ -97,19 +103,19 @@ fn open_database(path: &Path) -> Result<Option<Database>, Error> {
         Err(error) => return Err(io("find", path, error)),
     }
     let file = DbFile::open(path)?;
-    let position = snapshot::position(&file).map_err(|source| Error::Database {
+    let position = snapshot::position(&file).map_err(|source| RecoveryError::Database {
         path: shown(),
         source: Box::new(source),
     })?;
     let path = path.to_owned();
-    Ok(Some(Database {
+    Ok(Some(MemberDatabase {
         path,
         file,
         position,
     }))
 }
 
-fn io(what: &'static str, path: &Path, source: std::io::Error) -> Error {
+fn io(what: &'static str, path: &Path, source: std::io::Error) -> RecoveryError {
     let path = path.display().to_string();
-    Error::Io { what, path, source }
+    RecoveryError::Io { what, path, source }
 }

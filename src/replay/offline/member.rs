@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use super::committed::CONF_CHANGE;
-use super::error::Error;
-use super::files::{Database, SnapFolder};
+use super::error::RecoveryError;
+use super::files::{MemberDatabase, SnapFolder};
 use super::snap::SnapName;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
-use crate::etcd::wal::{self, Directory, End, Segments, Wal};
+use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
 use crate::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
 
 #[derive(Debug)]
@@ -16,14 +16,14 @@ pub struct MemberDir {
     path: PathBuf,
     wal: Wal<Directory>,
     snaps: SnapFolder,
-    database: Option<Database>,
+    database: Option<MemberDatabase>,
 }
 
 impl MemberDir {
     /// Opens and checks a stopped member's data directory.
     /// Without a database, the commit index comes from the log alone.
-    pub fn open(path: &Path) -> Result<Self, Error> {
-        let of_wal = |source| Error::Wal {
+    pub fn open(path: &Path) -> Result<Self, RecoveryError> {
+        let of_wal = |source| RecoveryError::Wal {
             dir: path.display().to_string(),
             source,
         };
@@ -43,16 +43,16 @@ impl MemberDir {
         Ok(dir)
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn check(&self) -> Result<(), RecoveryError> {
         let dir = self.name();
-        if let End::Suspect {
+        if let WalEnd::Suspect {
             file,
             offset,
             records,
             ..
         } = self.wal.end()
         {
-            return Err(Error::Suspect {
+            return Err(RecoveryError::Suspect {
                 dir,
                 file: file.to_string(),
                 offset: *offset,
@@ -66,20 +66,20 @@ impl MemberDir {
         let last = self.last().1;
         let commit = self.wal.commit();
         if commit > last {
-            return Err(Error::CommitBeyondLog { dir, commit, last });
+            return Err(RecoveryError::CommitBeyondLog { dir, commit, last });
         }
         let Some(database) = &self.database else {
             return Ok(());
         };
         let applied = database.position.index;
         if applied > last {
-            return Err(Error::LogTooShort { dir, applied, last });
+            return Err(RecoveryError::LogTooShort { dir, applied, last });
         }
         let start = self.wal.start().map_or(RaftIndex(0), |start| start.index);
         // 0 is never stored: a server killed early has applied nothing on disk, and its log starts
         // at the first entry.
         if applied < start && applied != RaftIndex(0) {
-            return Err(Error::DatabaseTooOld {
+            return Err(RecoveryError::DatabaseTooOld {
                 dir,
                 applied,
                 start,
@@ -110,7 +110,7 @@ impl MemberDir {
     }
 
     #[must_use]
-    pub fn database(&self) -> Option<&Database> {
+    pub fn database(&self) -> Option<&MemberDatabase> {
         self.database.as_ref()
     }
 
@@ -130,7 +130,7 @@ impl MemberDir {
     }
 
     /// The members as of a committed entry; None if the files do not reach back far enough.
-    pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, Error> {
+    pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
         let Some((base, mut membership)) = self.membership_base(index)? else {
             return Ok(None);
         };
@@ -142,7 +142,10 @@ impl MemberDir {
 
     /// The nearest place at or before `index` from which the log goes on and at which the members
     /// are known.
-    fn membership_base(&self, index: RaftIndex) -> Result<Option<(RaftIndex, Membership)>, Error> {
+    fn membership_base(
+        &self,
+        index: RaftIndex,
+    ) -> Result<Option<(RaftIndex, Membership)>, RecoveryError> {
         let first = self.wal.first();
         let reaches = |at: RaftIndex| at <= index && at.next() >= first;
         for name in self.snaps.names() {
@@ -174,7 +177,7 @@ impl MemberDir {
         first: RaftIndex,
         last: RaftIndex,
         mut visit: impl FnMut(RaftIndex, &raftpb::ConfChange) -> Result<(), MembershipError>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RecoveryError> {
         for entry in self.entries(first, last)? {
             let entry = entry.map_err(|source| self.wal_error(source))?;
             if entry.r#type == CONF_CHANGE {
@@ -189,14 +192,14 @@ impl MemberDir {
         &self,
         first: RaftIndex,
         last: RaftIndex,
-    ) -> Result<wal::Entries<'_, Directory>, Error> {
+    ) -> Result<wal::WalEntries<'_, Directory>, RecoveryError> {
         let entries = self.wal.entries(first, last);
         entries.map_err(|source| self.wal_error(source))
     }
 
-    pub(super) fn wal_error(&self, source: wal::Error) -> Error {
+    pub(super) fn wal_error(&self, source: wal::WalError) -> RecoveryError {
         let dir = self.name();
-        Error::Wal { dir, source }
+        RecoveryError::Wal { dir, source }
     }
 }
 
@@ -205,7 +208,7 @@ impl MemberDir {
 ///
 /// # Source
 /// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.
-pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::Error> {
+pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::WalError> {
     let taken = wal
         .snapshots()
         .find(|snapshot| snapshot.index > RaftIndex(0));

@@ -36,10 +36,10 @@ mod tests;
 
 pub use committed::{committed, with_members};
 pub use effects::{Compared, Effects};
-pub use election::{Candidate, Decision, decide};
+pub use election::{Candidate, Election, decide};
 pub use entries::CommittedEntries;
-pub use error::Error;
-pub use files::Database;
+pub use error::RecoveryError;
+pub use files::MemberDatabase;
 pub use member::{MemberDir, restored_at};
-pub use recovery::{Basis, Recovery, Undetermined};
+pub use recovery::{CommitEvidence, Recovery, Undetermined};
 pub use snap::{SnapError, SnapFile, SnapName};

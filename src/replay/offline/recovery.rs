@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::committed::committed;
-use super::election::{Candidate, Decision, decide};
-use super::entries::{CommittedEntries, Piece};
-use super::error::Error;
-use super::files::Database;
+use super::election::{Candidate, Election, decide};
+use super::entries::{CommittedEntries, LogSpan};
+use super::error::RecoveryError;
+use super::files::MemberDatabase;
 use super::member::{MemberDir, restored_at};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
@@ -18,7 +18,7 @@ use crate::pipeline::entry::Committed;
 
 /// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Basis {
+pub enum CommitEvidence {
     /// A member's commit index. Later entries are undetermined, as too few voters are here.
     Known {
         /// The voters as of the last entry known to be committed.
@@ -46,33 +46,35 @@ pub struct Recovery {
     source: usize,
     known: RaftIndex,
     bound: RaftIndex,
-    basis: Basis,
+    basis: CommitEvidence,
 }
 
 impl Recovery {
     /// Fails if the directories are unrelated or contradictory, or the voters are unknown.
-    pub fn of(dirs: Vec<MemberDir>) -> Result<Self, Error> {
+    pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
         check_identities(&dirs)?;
         // The longest log among those that know the most.
         let best = dirs.iter().enumerate();
         let best = best.max_by_key(|(_, dir)| (dir.commit(), dir.last()));
-        let (reference, dir) = best.ok_or(Error::NoDirectory)?;
+        let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
         let known = dir.commit();
-        let members = dir.membership_at(known)?.ok_or_else(|| Error::NoMembers {
-            dir: dir.name(),
-            index: known,
-        })?;
+        let members = dir
+            .membership_at(known)?
+            .ok_or_else(|| RecoveryError::NoMembers {
+                dir: dir.name(),
+                index: known,
+            })?;
         let voters = voters(&members);
         let candidates = dirs.iter().map(|dir| candidate(dir, known, &members));
         let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
-        let Decision { winner, bound } = decide(known, &voters, &candidates);
+        let Election { winner, bound } = decide(known, &voters, &candidates);
         let source = winner.unwrap_or(reference);
         let recovery = Self {
             basis: match candidates.get(source) {
-                Some(elected) if winner.is_some() => Basis::Elected {
+                Some(elected) if winner.is_some() => CommitEvidence::Elected {
                     member: elected.member,
                 },
-                _ => Basis::Known {
+                _ => CommitEvidence::Known {
                     present: candidates
                         .iter()
                         .map(|candidate| candidate.member)
@@ -95,13 +97,13 @@ impl Recovery {
     }
 
     /// The chosen log must agree with every directory at that directory's commit index.
-    fn check_agreement(&self) -> Result<(), Error> {
+    fn check_agreement(&self) -> Result<(), RecoveryError> {
         let source = self.source();
         for dir in &self.dirs {
             let index = dir.commit();
             let terms = source.wal().term_of(index).zip(dir.wal().term_of(index));
             if index > source.last().1 || terms.is_some_and(|(one, other)| one != other) {
-                return Err(Error::Contradiction {
+                return Err(RecoveryError::Contradiction {
                     first: source.name(),
                     second: dir.name(),
                     index,
@@ -134,14 +136,14 @@ impl Recovery {
     }
 
     #[must_use]
-    pub fn basis(&self) -> &Basis {
+    pub fn basis(&self) -> &CommitEvidence {
         &self.basis
     }
 
     /// Entries beyond the bound that may have been committed.
     #[must_use]
     pub fn undetermined(&self) -> Vec<Undetermined> {
-        let is_elected = matches!(self.basis, Basis::Elected { .. });
+        let is_elected = matches!(self.basis, CommitEvidence::Elected { .. });
         let dirs = self.dirs.iter().enumerate();
         // The tails of those that were not elected are lost.
         let open = dirs.filter(|(at, _)| !is_elected || *at == self.source);
@@ -155,8 +157,8 @@ impl Recovery {
     }
 
     /// Treats the undetermined entries of the best available log as committed.
-    pub fn with_undetermined(mut self) -> Result<Self, Error> {
-        if matches!(self.basis, Basis::Known { .. }) {
+    pub fn with_undetermined(mut self) -> Result<Self, RecoveryError> {
+        if matches!(self.basis, CommitEvidence::Known { .. }) {
             let dirs = self.dirs.iter().enumerate();
             let best = dirs.max_by_key(|(_, dir)| dir.last());
             self.source = best.map_or(self.source, |(at, _)| at);
@@ -170,17 +172,17 @@ impl Recovery {
     pub fn tail(
         &self,
         tail: Undetermined,
-    ) -> Result<impl Iterator<Item = Result<Committed, Error>>, Error> {
+    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
         let mut dirs = self.dirs.iter();
         let dir = dirs.find(|dir| dir.member() == tail.member);
-        let dir = dir.ok_or(Error::NoDirectory)?;
+        let dir = dir.ok_or(RecoveryError::NoDirectory)?;
         let entries = dir.entries(tail.first, tail.last)?;
         Ok(entries.map(|entry| entry.map(committed).map_err(|error| dir.wal_error(error))))
     }
 
     /// The newest database of no later than `until`, with the directory that it is in.
     #[must_use]
-    pub fn database(&self, until: RaftIndex) -> Option<(&MemberDir, &Database)> {
+    pub fn database(&self, until: RaftIndex) -> Option<(&MemberDir, &MemberDatabase)> {
         let until = until.min(self.bound);
         let held = self.dirs.iter();
         let held = held.filter_map(|dir| Some((dir, dir.database()?)));
@@ -193,7 +195,7 @@ impl Recovery {
     }
 
     /// Makes sure that each directory is one of a member that the cluster still has.
-    pub fn check_members(&self) -> Result<(), Error> {
+    pub fn check_members(&self) -> Result<(), RecoveryError> {
         let source = self.source();
         let index = self.known;
         let known = source.membership_at(index)?;
@@ -207,7 +209,7 @@ impl Recovery {
             let mut members = known.members().chain(latest.members());
             if members.all(|listed| listed.id != member) {
                 let dir = dir.name();
-                return Err(Error::NotAMember { dir, member, index });
+                return Err(RecoveryError::NotAMember { dir, member, index });
             }
         }
         Ok(())
@@ -230,11 +232,11 @@ impl Recovery {
     }
 
     /// The entries that count after a checkpoint, in order.
-    pub fn after(&self, checkpoint: &Checkpoint) -> Result<CommittedEntries<'_>, Error> {
+    pub fn after(&self, checkpoint: &Checkpoint) -> Result<CommittedEntries<'_>, RecoveryError> {
         let dir = self.source();
         let (index, ours) = (checkpoint.index, checkpoint.term);
         if checkpoint.primary != self.cluster() {
-            return Err(Error::OtherCluster {
+            return Err(RecoveryError::OtherCluster {
                 dir: dir.name(),
                 found: self.cluster(),
                 wanted: checkpoint.primary,
@@ -242,17 +244,17 @@ impl Recovery {
         }
         match checkpoint.phase {
             Phase::Streaming => {}
-            Phase::Installing { .. } => return Err(Error::Installing),
+            Phase::Installing { .. } => return Err(RecoveryError::Installing),
         }
         for dir in &self.dirs {
             let restored = restored_at(dir.wal()).map_err(|error| dir.wal_error(error))?;
             if let Some(restored) = restored.filter(|restored| index < *restored) {
                 let dir = dir.name();
-                return Err(Error::Restored { dir, restored });
+                return Err(RecoveryError::Restored { dir, restored });
             }
         }
         if index > self.bound {
-            return Err(Error::NothingNew {
+            return Err(RecoveryError::NothingNew {
                 checkpoint: index,
                 bound: self.bound,
             });
@@ -262,7 +264,7 @@ impl Recovery {
             if let Some(theirs) = dir.wal().term_of(index).filter(|_| is_decided)
                 && theirs != ours
             {
-                return Err(Error::HistoryConflict {
+                return Err(RecoveryError::HistoryConflict {
                     dir: dir.name(),
                     index,
                     theirs,
@@ -277,7 +279,7 @@ impl Recovery {
 
     /// Assigns entries to directories. Entries before the start of the chosen log come from any log
     /// that holds them as committed.
-    fn pieces(&self, first: RaftIndex) -> Result<Vec<Piece>, Error> {
+    fn pieces(&self, first: RaftIndex) -> Result<Vec<LogSpan>, RecoveryError> {
         let mut pieces = Vec::new();
         let mut next = first;
         let begins = self.source().wal().first();
@@ -290,13 +292,13 @@ impl Recovery {
                 let firsts = self.dirs.iter().map(|dir| dir.wal().first());
                 let first = firsts.filter(|first| *first > next).min();
                 let first = first.unwrap_or(begins);
-                return Err(Error::NotHeld {
+                return Err(RecoveryError::NotHeld {
                     wanted: next,
                     first,
                 });
             };
             let last = holder.commit().min(RaftIndex(begins.0 - 1));
-            pieces.push(Piece {
+            pieces.push(LogSpan {
                 dir,
                 first: next,
                 last,
@@ -304,7 +306,7 @@ impl Recovery {
             next = last.next();
         }
         if next <= self.bound {
-            pieces.push(Piece {
+            pieces.push(LogSpan {
                 dir: self.source,
                 first: next,
                 last: self.bound,
@@ -315,7 +317,7 @@ impl Recovery {
 
     /// The members at a checkpoint: with URLs from a directory if possible, else only their ids
     /// from the checkpoint.
-    fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, Error> {
+    fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, RecoveryError> {
         for (at, dir) in self.dirs.iter().enumerate() {
             // Beyond its commit index, only the chosen log is free of overwritten entries.
             if (dir.commit() >= checkpoint.index || at == self.source)
@@ -334,13 +336,13 @@ impl Recovery {
     }
 }
 
-fn check_identities(dirs: &[MemberDir]) -> Result<(), Error> {
+fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {
     let Some(first) = dirs.first() else {
-        return Err(Error::NoDirectory);
+        return Err(RecoveryError::NoDirectory);
     };
     for (at, dir) in (1..).zip(dirs) {
         if dir.cluster() != first.cluster() {
-            return Err(Error::OtherCluster {
+            return Err(RecoveryError::OtherCluster {
                 dir: dir.name(),
                 found: dir.cluster(),
                 wanted: first.cluster(),
@@ -353,7 +355,7 @@ fn check_identities(dirs: &[MemberDir]) -> Result<(), Error> {
                 && !(other.wal().is_captured() && dir.wal().is_captured())
         };
         if let Some(same) = others.iter().find(is_second) {
-            return Err(Error::SameMember {
+            return Err(RecoveryError::SameMember {
                 first: dir.name(),
                 second: same.name(),
                 member: dir.member(),
@@ -369,7 +371,11 @@ fn voters(members: &Membership) -> BTreeSet<MemberId> {
 }
 
 /// A directory as a candidate: its last entry, and how the voters change after `known`.
-fn candidate(dir: &MemberDir, known: RaftIndex, members: &Membership) -> Result<Candidate, Error> {
+fn candidate(
+    dir: &MemberDir,
+    known: RaftIndex,
+    members: &Membership,
+) -> Result<Candidate, RecoveryError> {
     let last: (Term, RaftIndex) = dir.last();
     let mut changes = Vec::new();
     if last.1 > known {

@@ -18,7 +18,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tree {
+pub(super) struct V2Members {
     pub(super) members: Vec<Member>,
     pub(super) removed: Vec<MemberId>,
 }
@@ -27,18 +27,18 @@ pub(super) struct Tree {
 const MEMBERS_MAX: usize = 10_000;
 
 /// Errors never quote the content.
-pub(super) fn parse(json: &[u8]) -> Result<Tree, String> {
+pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     // Positions only: the text of an error could quote a value.
     let failed = |error: serde_json::Error| {
         let (line, column) = (error.line(), error.column());
         format!("no tree of members at line {line}, column {column}")
     };
-    let store: Store = serde_json::from_slice(json).map_err(failed)?;
+    let store: V2Store = serde_json::from_slice(json).map_err(failed)?;
     let Some(cluster) = store.root.children.and_then(|root| root.cluster) else {
         return Err("the tree has no members".to_owned());
     };
     let cluster = cluster.children.unwrap_or_default();
-    let mut tree = Tree::default();
+    let mut tree = V2Members::default();
     for (id, node) in children(cluster.members) {
         let id = MemberId::parse_hex(&id).ok_or("a member's id is no hexadecimal number")?;
         tree.members
@@ -51,7 +51,7 @@ pub(super) fn parse(json: &[u8]) -> Result<Tree, String> {
     Ok(tree)
 }
 
-fn children<T>(node: Option<Node<Few<T>>>) -> impl Iterator<Item = (String, T)> {
+fn children<T>(node: Option<V2Node<Few<T>>>) -> impl Iterator<Item = (String, T)> {
     let few = node.and_then(|node| node.children);
     few.map(|few| few.0).unwrap_or_default().into_iter()
 }
@@ -74,14 +74,14 @@ fn member(id: MemberId, node: MemberChildren) -> Result<Member, String> {
 }
 
 #[derive(Deserialize)]
-struct Store {
+struct V2Store {
     #[serde(rename = "Root")]
-    root: Node<RootChildren>,
+    root: V2Node<RootChildren>,
 }
 
 /// A folder of the tree.
 #[derive(Deserialize)]
-struct Node<T> {
+struct V2Node<T> {
     #[serde(rename = "Children", default = "Option::default")]
     children: Option<T>,
 }
@@ -89,15 +89,15 @@ struct Node<T> {
 #[derive(Deserialize)]
 struct RootChildren {
     #[serde(rename = "0", default)]
-    cluster: Option<Node<ClusterChildren>>,
+    cluster: Option<V2Node<ClusterChildren>>,
 }
 
 #[derive(Default, Deserialize)]
 struct ClusterChildren {
     #[serde(default)]
-    members: Option<Node<Few<Node<MemberChildren>>>>,
+    members: Option<V2Node<Few<V2Node<MemberChildren>>>>,
     #[serde(rename = "removed_members", default)]
-    removed: Option<Node<Few<serde::de::IgnoredAny>>>,
+    removed: Option<V2Node<Few<serde::de::IgnoredAny>>>,
 }
 
 #[derive(Default, Deserialize)]

@@ -11,7 +11,7 @@ use crate::pipeline::resolve::{
 };
 use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::{self, PageSource};
-use crate::snapshot::{Contents, LiveKey, ValueAt, Values};
+use crate::snapshot::{Contents, LiveKey, ValueAt, ValueReader};
 
 /// Operations in one part. Beyond this the standby takes no more of them per second.
 const OPS_MAX: usize = 1_000;
@@ -59,7 +59,7 @@ impl<S: PageSource> Diff<'_, S> {
         settings: Settings,
         tally: &mut Tally,
         mut send: impl FnMut(Change, Tally),
-    ) -> Result<PrimaryState, bbolt::Error> {
+    ) -> Result<PrimaryState, bbolt::BboltError> {
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
             send(part, *tally);
@@ -116,8 +116,8 @@ impl<S: PageSource> Diff<'_, S> {
         change: &mut Change,
         digests: &mut [Digest],
         tally: &mut Tally,
-    ) -> Result<(), bbolt::Error> {
-        let mut values = Values::new(self.source, wanted);
+    ) -> Result<(), bbolt::BboltError> {
+        let mut values = ValueReader::new(self.source, wanted);
         while let Some((place, value)) = values.next_value()? {
             let Some((live, digest)) = self.contents.keys.get(place).zip(digests.get_mut(place))
             else {

@@ -16,10 +16,10 @@ pub enum Error {
     Open(#[from] snapshot::FileError),
     /// The database is not what etcd writes.
     #[error("read the snapshot: {0}")]
-    Read(#[from] snapshot::Error),
+    Read(#[from] snapshot::DatabaseError),
     /// A value cannot be read.
     #[error("read a value of the snapshot: {0}")]
-    Value(#[from] snapshot::bbolt::Error),
+    Value(#[from] snapshot::bbolt::BboltError),
     /// It is of another moment than was said.
     #[error(
         "the snapshot should be at index {said}, but its database is at {found}: it belongs to another \

@@ -30,7 +30,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
     before: &mut PrimaryState,
     last: &mut Update,
     mut send: impl FnMut(Update) -> bool,
-) -> Result<(), snapshot::Error> {
+) -> Result<(), snapshot::DatabaseError> {
     last.change = new_leases(contents, before);
     before.apply(&last.change);
     let (held, compacted) = (last.position.revision, contents.compaction.revision());
@@ -61,7 +61,7 @@ fn gap<S: PageSource + ?Sized>(
     before: &PrimaryState,
     held: Revision,
     compacted: Revision,
-) -> Result<Made, snapshot::Error> {
+) -> Result<Made, snapshot::DatabaseError> {
     let deleted = before
         .keys()
         .map(|(key, _)| (Bytes::copy_from_slice(key), None));

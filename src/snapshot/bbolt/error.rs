@@ -6,7 +6,7 @@ use super::reader::PAGE_BYTES_MAX;
 use super::tree::DEPTH_MAX;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum BboltError {
     #[error("read {bytes} bytes at byte {offset} of the database")]
     Read {
         offset: u64,
@@ -30,11 +30,11 @@ pub enum Error {
     #[error(
         "page {page}: {flaw}; the file is damaged, or was copied while an etcd was writing to it"
     )]
-    Page { page: u64, flaw: Flaw },
+    Page { page: u64, flaw: PageFlaw },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum PageFlaw {
     #[error("there is no such page")]
     NoSuchPage,
     #[error("it says that it is page {0}")]
@@ -82,8 +82,8 @@ pub enum Flaw {
     InlineRest(usize),
 }
 
-impl Flaw {
-    pub(super) fn of(self, page: u64) -> Error {
-        Error::Page { page, flaw: self }
+impl PageFlaw {
+    pub(super) fn of(self, page: u64) -> BboltError {
+        BboltError::Page { page, flaw: self }
     }
 }

@@ -1,6 +1,6 @@
 //! The meta pages: the first two pages of a file, of which the newer valid one counts.
 
-use super::{Error, PageSource, u32_at, u64_at};
+use super::{BboltError, PageSource, u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
@@ -28,11 +28,11 @@ impl Meta {
     ///
     /// # Source
     /// bbolt `db.go`, `getPageSize`, `mmap`, `meta`.
-    pub(super) fn choose<S: PageSource + ?Sized>(source: &S) -> Result<Self, Error> {
+    pub(super) fn choose<S: PageSource + ?Sized>(source: &S) -> Result<Self, BboltError> {
         let size = source.size();
-        let first = head(source, 0)?.ok_or(Error::TooShort(size))?;
+        let first = head(source, 0)?.ok_or(BboltError::TooShort(size))?;
         if first.get(16..20) == Some(&BIG_ENDIAN_MAGIC) {
-            return Err(Error::BigEndian);
+            return Err(BboltError::BigEndian);
         }
         let first = Self::parse(&first);
         let second = match first {
@@ -42,11 +42,11 @@ impl Meta {
         let second =
             second.filter(|second| first.is_none_or(|m| m.page_bytes == second.page_bytes));
         let chosen = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
-        chosen.ok_or(Error::NoMeta)?.checked(size)
+        chosen.ok_or(BboltError::NoMeta)?.checked(size)
     }
 
     /// A valid second meta page in a file whose first one is not.
-    fn search<S: PageSource + ?Sized>(source: &S) -> Result<Option<Self>, Error> {
+    fn search<S: PageSource + ?Sized>(source: &S) -> Result<Option<Self>, BboltError> {
         for shift in 0..=PAGE_SHIFT_MAX {
             let offset = PAGE_BYTES_MIN << shift;
             let found = Self::read(source, offset)?;
@@ -57,7 +57,7 @@ impl Meta {
         Ok(None)
     }
 
-    fn read<S: PageSource + ?Sized>(source: &S, offset: u64) -> Result<Option<Self>, Error> {
+    fn read<S: PageSource + ?Sized>(source: &S, offset: u64) -> Result<Option<Self>, BboltError> {
         Ok(head(source, offset)?.and_then(|page| Self::parse(&page)))
     }
 
@@ -90,17 +90,17 @@ impl Meta {
         page
     }
 
-    fn checked(self, size: u64) -> Result<Self, Error> {
+    fn checked(self, size: u64) -> Result<Self, BboltError> {
         if self.high_water < PAGES_MIN {
-            return Err(Error::Meta("fewer pages than any database has"));
+            return Err(BboltError::Meta("fewer pages than any database has"));
         }
         if !(2..self.high_water).contains(&self.root) {
-            return Err(Error::Meta("a root page that there is not"));
+            return Err(BboltError::Meta("a root page that there is not"));
         }
         let need = self.page_bytes.checked_mul(self.high_water);
-        let need = need.ok_or(Error::Meta("more pages than any file has"))?;
+        let need = need.ok_or(BboltError::Meta("more pages than any file has"))?;
         if need > size {
-            return Err(Error::Truncated { need, have: size });
+            return Err(BboltError::Truncated { need, have: size });
         }
         Ok(self)
     }
@@ -110,7 +110,7 @@ impl Meta {
 fn head<S: PageSource + ?Sized>(
     source: &S,
     offset: u64,
-) -> Result<Option<[u8; HEAD_BYTES]>, Error> {
+) -> Result<Option<[u8; HEAD_BYTES]>, BboltError> {
     let mut page = [0; HEAD_BYTES];
     let end = offset.saturating_add(HEAD_BYTES as u64);
     if end > source.size() {

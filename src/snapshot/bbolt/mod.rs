@@ -1,5 +1,5 @@
 //! Reads a bbolt database file: its buckets, and in each the keys with their values. Pure over a
-//! [`PageSource`]. [`Writer`] makes a new one.
+//! [`PageSource`]. [`BboltWriter`] makes a new one.
 //!
 //! ```text
 //! meta page --root page--> root bucket --name--> bucket --branch pages--> leaf pages --> elements
@@ -29,11 +29,11 @@ mod writer;
 
 use std::io;
 
-pub use error::{Error, Flaw};
+pub use error::{BboltError, PageFlaw};
 pub use meta::Meta;
 pub use reader::PAGE_BYTES_MAX;
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};
-pub use writer::{BucketWriter, Writer};
+pub use writer::{BboltWriter, BucketWriter};
 
 /// Random access to the bytes of a file.
 pub trait PageSource {
@@ -42,10 +42,10 @@ pub trait PageSource {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Like `read_exact_at`, with the position in the error.
-    fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), Error> {
+    fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), BboltError> {
         let bytes = buffer.len();
         let read = self.read_exact_at(buffer, offset);
-        read.map_err(|source| Error::Read {
+        read.map_err(|source| BboltError::Read {
             offset,
             bytes,
             source,

@@ -1,41 +1,41 @@
 //! One page: its header, and its elements, each checked before it is passed on.
 
-use super::{Flaw, u32_at, u64_at};
+use super::{PageFlaw, u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PageKind {
     Branch,
     Leaf,
 }
 
 /// The first 16 bytes of a page.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
-    pub(super) kind: Kind,
+pub(super) struct PageHeader {
+    pub(super) kind: PageKind,
     pub(super) count: u16,
     /// The number of continuation pages.
     pub(super) overflow: u32,
 }
 
-impl Header {
+impl PageHeader {
     /// The header of page `id`, which begins with these bytes.
-    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, Flaw> {
+    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageFlaw> {
         // No page is shorter than its header, so the numbers are there.
-        let own = u64_at(page, 0).ok_or(Flaw::NoSuchPage)?;
-        let flags_and_count = u32_at(page, 8).ok_or(Flaw::NoSuchPage)?.to_le_bytes();
-        let overflow = u32_at(page, 12).ok_or(Flaw::NoSuchPage)?;
+        let own = u64_at(page, 0).ok_or(PageFlaw::NoSuchPage)?;
+        let flags_and_count = u32_at(page, 8).ok_or(PageFlaw::NoSuchPage)?.to_le_bytes();
+        let overflow = u32_at(page, 12).ok_or(PageFlaw::NoSuchPage)?;
         if own != id {
-            return Err(Flaw::WrongId(own));
+            return Err(PageFlaw::WrongId(own));
         }
         let [flag_low, flag_high, count_low, count_high] = flags_and_count;
         let count = u16::from_le_bytes([count_low, count_high]);
         let kind = match u16::from_le_bytes([flag_low, flag_high]) {
-            BRANCH => Kind::Branch,
-            LEAF => Kind::Leaf,
-            other => return Err(Flaw::WrongKind(other)),
+            BRANCH => PageKind::Branch,
+            LEAF => PageKind::Leaf,
+            other => return Err(PageFlaw::WrongKind(other)),
         };
-        if kind == Kind::Branch && count == 0 {
-            return Err(Flaw::NoChildren);
+        if kind == PageKind::Branch && count == 0 {
+            return Err(PageFlaw::NoChildren);
         }
         Ok(Self {
             kind,
@@ -54,7 +54,7 @@ pub(super) struct Bounds<'a> {
 
 /// An element of a page.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Item<'a> {
+pub(super) struct PageItem<'a> {
     pub(super) index: u16,
     pub(super) key: &'a [u8],
     /// Empty in a branch.
@@ -69,9 +69,9 @@ pub(super) struct Item<'a> {
 
 /// The elements of a page, in order.
 #[derive(Debug)]
-pub(super) struct Items<'a> {
+pub(super) struct PageItems<'a> {
     page: &'a [u8],
-    kind: Kind,
+    kind: PageKind,
     count: u16,
     next: u16,
     /// Where the next element's key must begin: elements lie without gaps, so that no byte of a
@@ -81,12 +81,16 @@ pub(super) struct Items<'a> {
     bounds: Bounds<'a>,
 }
 
-impl<'a> Items<'a> {
+impl<'a> PageItems<'a> {
     /// The elements of a page with this header. `page`: all of it, with the pages that follow.
-    pub(super) fn of(page: &'a [u8], header: Header, bounds: Bounds<'a>) -> Result<Self, Flaw> {
+    pub(super) fn of(
+        page: &'a [u8],
+        header: PageHeader,
+        bounds: Bounds<'a>,
+    ) -> Result<Self, PageFlaw> {
         let data = HEADER_BYTES + ELEMENT_BYTES * usize::from(header.count);
         if data > page.len() || header.count > COUNT_MAX {
-            return Err(Flaw::TooManyElements(header.count));
+            return Err(PageFlaw::TooManyElements(header.count));
         }
         Ok(Self {
             page,
@@ -99,7 +103,7 @@ impl<'a> Items<'a> {
         })
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Item<'a>>, Flaw> {
+    pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, PageFlaw> {
         let index = self.next;
         if index == self.count {
             return Ok(None);
@@ -108,34 +112,34 @@ impl<'a> Items<'a> {
         let at = HEADER_BYTES + ELEMENT_BYTES * usize::from(index);
         let number = |offset| u32_at(self.page, at + offset).unwrap_or(0);
         let [flags, pos, key_bytes, value_bytes] = match self.kind {
-            Kind::Branch => [0, number(0), number(4), 0],
-            Kind::Leaf => [number(0), number(4), number(8), number(12)],
+            PageKind::Branch => [0, number(0), number(4), 0],
+            PageKind::Leaf => [number(0), number(4), number(8), number(12)],
         };
         if flags & !BUCKET != 0 {
-            return Err(Flaw::ElementFlags(index, flags));
+            return Err(PageFlaw::ElementFlags(index, flags));
         }
         if !(1..=KEY_BYTES_MAX).contains(&key_bytes) {
-            return Err(Flaw::KeyLength(index, key_bytes));
+            return Err(PageFlaw::KeyLength(index, key_bytes));
         }
         if at.checked_add(pos as usize) != Some(self.data) {
-            return Err(Flaw::ElementMisplaced(index));
+            return Err(PageFlaw::ElementMisplaced(index));
         }
         let rest = self.page.get(self.data..).unwrap_or_default();
         let parts = rest.split_at_checked(key_bytes as usize);
         let parts = parts.and_then(|(key, rest)| Some((key, rest.get(..value_bytes as usize)?)));
-        let (key, value) = parts.ok_or(Flaw::ElementOutOfPage(index))?;
+        let (key, value) = parts.ok_or(PageFlaw::ElementOutOfPage(index))?;
         self.check_order(index, key)?;
         let value_at = self.data + key.len();
         self.data = value_at + value.len();
-        Ok(Some(Item {
+        Ok(Some(PageItem {
             index,
             key,
             value,
             value_at,
             is_bucket: flags == BUCKET,
             child: match self.kind {
-                Kind::Branch => u64_at(self.page, at + 8).unwrap_or(0),
-                Kind::Leaf => 0,
+                PageKind::Branch => u64_at(self.page, at + 8).unwrap_or(0),
+                PageKind::Leaf => 0,
             },
         }))
     }
@@ -145,16 +149,16 @@ impl<'a> Items<'a> {
         self.page.len() - self.data
     }
 
-    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), Flaw> {
+    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), PageFlaw> {
         match self.last_key.replace(key) {
-            Some(last) if last >= key => return Err(Flaw::KeyOrder(index)),
+            Some(last) if last >= key => return Err(PageFlaw::KeyOrder(index)),
             None if self.bounds.lower.is_some_and(|lower| key < lower) => {
-                return Err(Flaw::KeyOutOfRange(index));
+                return Err(PageFlaw::KeyOutOfRange(index));
             }
             Some(_) | None => {}
         }
         if self.bounds.upper.is_some_and(|upper| key >= upper) {
-            return Err(Flaw::KeyOutOfRange(index));
+            return Err(PageFlaw::KeyOutOfRange(index));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Reads pages from a source, several at once where they lie together.
 
-use super::page::{HEADER_BYTES, Header};
-use super::{Error, Flaw, PageSource};
+use super::page::{HEADER_BYTES, PageHeader};
+use super::{BboltError, PageFlaw, PageSource};
 
 /// The longest logical page that is read: a page with the overflow pages that belong to it. It must
 /// hold four values of the largest request that the primary's etcd takes, 1.5 MiB by default.
@@ -9,7 +9,7 @@ pub const PAGE_BYTES_MAX: u64 = 512 << 20;
 
 /// Reads pages through one buffer.
 #[derive(Debug)]
-pub(super) struct Reader<'a, S: ?Sized> {
+pub(super) struct PageReader<'a, S: ?Sized> {
     pub(super) source: &'a S,
     page_bytes: u64,
     high_water: u64,
@@ -19,7 +19,7 @@ pub(super) struct Reader<'a, S: ?Sized> {
     count: u64,
 }
 
-impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
+impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
     pub(super) fn new(source: &'a S, page_bytes: u64, high_water: u64) -> Self {
         Self {
             source,
@@ -36,25 +36,26 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         &mut self,
         id: u64,
         ahead: impl Iterator<Item = u64>,
-    ) -> Result<Header, Error> {
+    ) -> Result<PageHeader, BboltError> {
         if !self.holds(id, 1) {
             let count = self.run(id, ahead);
             self.load(id, count)?;
         }
-        let header = Header::parse(self.held(id, HEADER_BYTES), id).map_err(|flaw| flaw.of(id))?;
+        let header =
+            PageHeader::parse(self.held(id, HEADER_BYTES), id).map_err(|flaw| flaw.of(id))?;
         let end = id.checked_add(u64::from(header.overflow));
         if end.is_none_or(|end| end >= self.high_water) {
-            return Err(Flaw::OverflowOutOfFile(header.overflow).of(id));
+            return Err(PageFlaw::OverflowOutOfFile(header.overflow).of(id));
         }
         let bytes = self.bytes_of(header);
         if bytes > PAGE_BYTES_MAX {
-            return Err(Flaw::TooLong(bytes).of(id));
+            return Err(PageFlaw::TooLong(bytes).of(id));
         }
         Ok(header)
     }
 
     /// All of page `id`, whose header was read before, and where in the file it begins.
-    pub(super) fn page(&mut self, id: u64, header: Header) -> Result<(&[u8], u64), Error> {
+    pub(super) fn page(&mut self, id: u64, header: PageHeader) -> Result<(&[u8], u64), BboltError> {
         let count = u64::from(header.overflow) + 1;
         if !self.holds(id, count) {
             self.load(id, count)?;
@@ -63,7 +64,7 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         Ok((self.held(id, bytes), id.saturating_mul(self.page_bytes)))
     }
 
-    fn bytes_of(&self, header: Header) -> u64 {
+    fn bytes_of(&self, header: PageHeader) -> u64 {
         (u64::from(header.overflow) + 1).saturating_mul(self.page_bytes)
     }
 
@@ -95,7 +96,7 @@ impl<'a, S: PageSource + ?Sized> Reader<'a, S> {
         (last - id + 1).min(self.high_water.saturating_sub(id))
     }
 
-    fn load(&mut self, id: u64, count: u64) -> Result<(), Error> {
+    fn load(&mut self, id: u64, count: u64) -> Result<(), BboltError> {
         let bytes = usize::try_from(count.saturating_mul(self.page_bytes)).unwrap_or(usize::MAX);
         if self.buffer.capacity() > BUFFER_BYTES_KEPT && bytes <= BUFFER_BYTES_KEPT {
             self.buffer = Vec::new();

@@ -1,9 +1,9 @@
 //! Walks the page trees of buckets, level by level.
 
-use super::page::{Bounds, HEADER_BYTES, Header, Item, Items, Kind};
-use super::reader::Reader;
+use super::page::{Bounds, HEADER_BYTES, PageHeader, PageItem, PageItems, PageKind};
+use super::reader::PageReader;
 use super::visited::Visited;
-use super::{Error, Flaw, Meta, PageSource, u64_at};
+use super::{BboltError, Meta, PageFlaw, PageSource, u64_at};
 
 /// More levels than any tree has: a branch page has at least two children wherever bbolt wrote it.
 pub(super) const DEPTH_MAX: usize = 32;
@@ -22,10 +22,10 @@ pub struct NamedBucket {
 
 /// The location of a bucket's content. It can be walked once.
 #[derive(Debug)]
-pub struct Bucket(Place);
+pub struct Bucket(BucketRoot);
 
 #[derive(Debug)]
-enum Place {
+enum BucketRoot {
     /// In a tree with this root.
     Tree(u64),
     /// In these bytes of the file, which lie in this page.
@@ -50,7 +50,7 @@ pub enum Order {
 
 impl<S: PageSource> Database<S> {
     /// Reads and checks the meta pages.
-    pub fn open(source: S) -> Result<Self, Error> {
+    pub fn open(source: S) -> Result<Self, BboltError> {
         let meta = Meta::choose(&source)?;
         Ok(Self { source, meta })
     }
@@ -61,19 +61,19 @@ impl<S: PageSource> Database<S> {
     }
 
     /// The top-level buckets, ascending by name, and a walker for them.
-    pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), Error> {
+    pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), BboltError> {
         let (root, high_water) = (self.meta.root, self.meta.high_water);
         let mut walker = Walker {
-            reader: Reader::new(&self.source, self.meta.page_bytes, high_water),
+            reader: PageReader::new(&self.source, self.meta.page_bytes, high_water),
             visited: Visited::new(high_water),
             high_water,
         };
         let mut buckets = Vec::new();
         walker.walk_tree(root, Order::Key, |found| {
             if !found.item.is_bucket {
-                return Err(Flaw::NotInBucket(found.item.index).of(found.page));
+                return Err(PageFlaw::NotInBucket(found.item.index).of(found.page));
             }
-            let place = Place::parse(&found).map_err(|flaw| flaw.of(found.page))?;
+            let place = BucketRoot::parse(&found).map_err(|flaw| flaw.of(found.page))?;
             buckets.push(NamedBucket {
                 name: found.item.key.into(),
                 bucket: Bucket(place),
@@ -84,10 +84,10 @@ impl<S: PageSource> Database<S> {
     }
 }
 
-impl Place {
-    fn parse(found: &Found<'_>) -> Result<Self, Flaw> {
+impl BucketRoot {
+    fn parse(found: &LeafItem<'_>) -> Result<Self, PageFlaw> {
         let value = found.item.value;
-        let bad_length = Flaw::BucketLength(found.item.index, value.len());
+        let bad_length = PageFlaw::BucketLength(found.item.index, value.len());
         let root = u64_at(value, 0).ok_or(bad_length)?;
         match root {
             0 if value.len() >= BUCKET_BYTES + HEADER_BYTES => Ok(Self::Inline {
@@ -104,20 +104,20 @@ impl Place {
 /// Walks buckets of one database; no page is reached twice by one walker.
 #[derive(Debug)]
 pub struct Walker<'a, S> {
-    reader: Reader<'a, S>,
+    reader: PageReader<'a, S>,
     visited: Visited,
     high_water: u64,
 }
 
 /// An element of a leaf, and where it was found.
-struct Found<'a> {
+struct LeafItem<'a> {
     page: u64,
     /// File offset of the page, which may be inline in a bucket's value.
     at: u64,
-    item: Item<'a>,
+    item: PageItem<'a>,
 }
 
-impl Found<'_> {
+impl LeafItem<'_> {
     fn value_at(&self) -> u64 {
         self.at.saturating_add(self.item.value_at as u64)
     }
@@ -125,15 +125,17 @@ impl Found<'_> {
 
 impl<S: PageSource> Walker<'_, S> {
     /// Stops at the first error of `visit`.
-    pub fn walk<E: From<Error>>(
+    pub fn walk<E: From<BboltError>>(
         &mut self,
         bucket: Bucket,
         order: Order,
         mut visit: impl FnMut(Element<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let visit = |found: Found<'_>| {
+        let visit = |found: LeafItem<'_>| {
             if found.item.is_bucket {
-                return Err(Flaw::NestedBucket(found.item.index).of(found.page).into());
+                return Err(PageFlaw::NestedBucket(found.item.index)
+                    .of(found.page)
+                    .into());
             }
             visit(Element {
                 key: found.item.key,
@@ -142,19 +144,19 @@ impl<S: PageSource> Walker<'_, S> {
             })
         };
         match bucket.0 {
-            Place::Tree(root) => self.walk_tree(root, order, visit),
-            Place::Inline { page, at, bytes } => self.walk_inline(page, at, bytes, visit),
+            BucketRoot::Tree(root) => self.walk_tree(root, order, visit),
+            BucketRoot::Inline { page, at, bytes } => self.walk_inline(page, at, bytes, visit),
         }
     }
 
-    fn walk_tree<E: From<Error>>(
+    fn walk_tree<E: From<BboltError>>(
         &mut self,
         root: u64,
         order: Order,
-        mut visit: impl FnMut(Found<'_>) -> Result<(), E>,
+        mut visit: impl FnMut(LeafItem<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         self.claim(root)?;
-        let mut level = Level::of_root(root);
+        let mut level = TreeLevel::of_root(root);
         for _ in 0..DEPTH_MAX {
             if order == Order::File {
                 level.pages.sort_unstable_by_key(|page| page.id);
@@ -165,16 +167,16 @@ impl<S: PageSource> Walker<'_, S> {
             }
         }
         let page = level.pages.first().map_or(root, |page| page.id);
-        Err(Flaw::TooDeep.of(page).into())
+        Err(PageFlaw::TooDeep.of(page).into())
     }
 
     /// Visits the elements of a level's leaves, or returns the level below its branches.
-    fn walk_level<E: From<Error>>(
+    fn walk_level<E: From<BboltError>>(
         &mut self,
-        level: &Level,
-        visit: &mut impl FnMut(Found<'_>) -> Result<(), E>,
-    ) -> Result<Level, E> {
-        let mut below = Level::default();
+        level: &TreeLevel,
+        visit: &mut impl FnMut(LeafItem<'_>) -> Result<(), E>,
+    ) -> Result<TreeLevel, E> {
+        let mut below = TreeLevel::default();
         let mut kind = None;
         for (place, page) in level.pages.iter().enumerate() {
             let ahead = level.pages.iter().skip(place + 1).map(|page| page.id);
@@ -184,22 +186,22 @@ impl<S: PageSource> Walker<'_, S> {
             }
             // In a B+tree that bbolt wrote all leaves lie at one depth.
             if *kind.get_or_insert(header.kind) != header.kind {
-                return Err(Flaw::Uneven.of(page.id).into());
+                return Err(PageFlaw::Uneven.of(page.id).into());
             }
-            let flawed = |flaw: Flaw| E::from(flaw.of(page.id));
+            let flawed = |flaw: PageFlaw| E::from(flaw.of(page.id));
             let (bytes, at) = self.reader.page(page.id, header)?;
-            let mut items = Items::of(bytes, header, level.bounds(page)).map_err(flawed)?;
+            let mut items = PageItems::of(bytes, header, level.bounds(page)).map_err(flawed)?;
             match header.kind {
-                Kind::Branch => {
+                PageKind::Branch => {
                     let children = below.take(&mut items, level.bounds(page)).map_err(flawed)?;
                     for child in below.pages.get(children..).unwrap_or_default() {
                         self.claim(child.id)?;
                     }
                 }
-                Kind::Leaf => {
+                PageKind::Leaf => {
                     while let Some(item) = items.next().map_err(flawed)? {
                         let page = page.id;
-                        visit(Found { page, at, item })?;
+                        visit(LeafItem { page, at, item })?;
                     }
                 }
             }
@@ -207,39 +209,39 @@ impl<S: PageSource> Walker<'_, S> {
         Ok(below)
     }
 
-    fn walk_inline<E: From<Error>>(
+    fn walk_inline<E: From<BboltError>>(
         &mut self,
         page: u64,
         at: u64,
         bytes: usize,
-        mut visit: impl FnMut(Found<'_>) -> Result<(), E>,
+        mut visit: impl FnMut(LeafItem<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut value = vec![0; bytes];
         self.reader.source.fill(&mut value, at)?;
-        let flawed = |flaw: Flaw| E::from(flaw.of(page));
+        let flawed = |flaw: PageFlaw| E::from(flaw.of(page));
         let inner = value.get(BUCKET_BYTES..).unwrap_or_default();
         let at = at.saturating_add(BUCKET_BYTES as u64);
-        let header = Header::parse(inner, 0).map_err(|_| flawed(Flaw::InlinePage))?;
-        if header.kind != Kind::Leaf || header.overflow != 0 {
-            return Err(flawed(Flaw::InlinePage));
+        let header = PageHeader::parse(inner, 0).map_err(|_| flawed(PageFlaw::InlinePage))?;
+        if header.kind != PageKind::Leaf || header.overflow != 0 {
+            return Err(flawed(PageFlaw::InlinePage));
         }
-        let mut items = Items::of(inner, header, Bounds::default()).map_err(flawed)?;
+        let mut items = PageItems::of(inner, header, Bounds::default()).map_err(flawed)?;
         while let Some(item) = items.next().map_err(flawed)? {
-            visit(Found { page, at, item })?;
+            visit(LeafItem { page, at, item })?;
         }
         match items.rest() {
             0 => Ok(()),
-            rest => Err(flawed(Flaw::InlineRest(rest))),
+            rest => Err(flawed(PageFlaw::InlineRest(rest))),
         }
     }
 
     /// Marks a page as reached.
-    fn claim(&mut self, id: u64) -> Result<(), Error> {
+    fn claim(&mut self, id: u64) -> Result<(), BboltError> {
         if !(2..self.high_water).contains(&id) {
-            return Err(Flaw::NoSuchPage.of(id));
+            return Err(PageFlaw::NoSuchPage.of(id));
         }
         if !self.visited.claim(id) {
-            return Err(Flaw::ReachedTwice.of(id));
+            return Err(PageFlaw::ReachedTwice.of(id));
         }
         Ok(())
     }
@@ -247,7 +249,7 @@ impl<S: PageSource> Walker<'_, S> {
 
 /// The pages of one depth of a tree.
 #[derive(Debug, Default)]
-struct Level {
+struct TreeLevel {
     pages: Vec<LevelPage>,
     /// The separator keys, concatenated, and the end of each.
     keys: Vec<u8>,
@@ -262,7 +264,7 @@ struct LevelPage {
     upper: u32,
 }
 
-impl Level {
+impl TreeLevel {
     fn of_root(id: u64) -> Self {
         Self {
             pages: vec![LevelPage {
@@ -275,7 +277,7 @@ impl Level {
     }
 
     /// Adds the children of a branch, and returns the place of the first.
-    fn take(&mut self, items: &mut Items<'_>, parent: Bounds<'_>) -> Result<usize, Flaw> {
+    fn take(&mut self, items: &mut PageItems<'_>, parent: Bounds<'_>) -> Result<usize, PageFlaw> {
         let children = self.pages.len();
         while let Some(item) = items.next()? {
             let lower = self.add_key(item.key)?;
@@ -297,12 +299,12 @@ impl Level {
         Ok(children)
     }
 
-    fn add_key(&mut self, key: &[u8]) -> Result<u32, Flaw> {
+    fn add_key(&mut self, key: &[u8]) -> Result<u32, PageFlaw> {
         let place = u32::try_from(self.ends.len()).ok();
         let place = place.filter(|place| *place != UNBOUNDED);
         self.keys.extend_from_slice(key);
         self.ends.push(self.keys.len());
-        place.ok_or(Flaw::TooWide)
+        place.ok_or(PageFlaw::TooWide)
     }
 
     fn bounds(&self, page: &LevelPage) -> Bounds<'_> {

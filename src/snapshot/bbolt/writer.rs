@@ -22,7 +22,7 @@ use super::meta::Meta;
 use super::page::{BRANCH, BUCKET, ELEMENT_BYTES, HEADER_BYTES, KEY_BYTES_MAX, LEAF};
 
 #[derive(Debug)]
-pub struct Writer<W> {
+pub struct BboltWriter<W> {
     out: W,
     next_page: u64,
     /// The root page of each bucket, by name.
@@ -32,16 +32,16 @@ pub struct Writer<W> {
 /// A bucket that is being written. It is part of the database once it is finished.
 #[derive(Debug)]
 pub struct BucketWriter<'a, W> {
-    writer: &'a mut Writer<W>,
+    writer: &'a mut BboltWriter<W>,
     name: Vec<u8>,
     /// Of each leaf element.
     flags: u32,
     last_key: Vec<u8>,
     /// The unwritten page of each level, leaves first.
-    levels: Vec<Node>,
+    levels: Vec<PageDraft>,
 }
 
-impl<W: Write + Seek> Writer<W> {
+impl<W: Write + Seek> BboltWriter<W> {
     /// A database without buckets, from the beginning of `out` on.
     pub fn new(mut out: W) -> io::Result<Self> {
         // The meta pages are filled in at the end.
@@ -60,7 +60,7 @@ impl<W: Write + Seek> Writer<W> {
             name: name.into(),
             flags: 0,
             last_key: Vec::new(),
-            levels: vec![Node::default()],
+            levels: vec![PageDraft::default()],
         }
     }
 
@@ -91,7 +91,7 @@ impl<W: Write + Seek> Writer<W> {
     }
 
     /// Writes a page with its overflow pages, and returns its number.
-    fn write(&mut self, node: &Node, kind: u16, flags: u32) -> io::Result<u64> {
+    fn write(&mut self, node: &PageDraft, kind: u16, flags: u32) -> io::Result<u64> {
         let id = self.next_page;
         let bytes = node.bytes();
         let pages = bytes.div_ceil(PAGE_BYTES);
@@ -147,7 +147,7 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
     /// Adds an element to the page of a level, or starts a new page if that one is full.
     fn add(&mut self, level: usize, key: &[u8], value: &[u8], child: u64) -> io::Result<()> {
         if level == self.levels.len() {
-            self.levels.push(Node::default());
+            self.levels.push(PageDraft::default());
         }
         let node = &mut self.levels[level];
         let least = if level == 0 { 1 } else { 3 };
@@ -168,7 +168,7 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
     }
 
     /// Writes a page and links it from the level above.
-    fn write(&mut self, level: usize, node: &Node) -> io::Result<()> {
+    fn write(&mut self, level: usize, node: &PageDraft) -> io::Result<()> {
         let id = self.writer.write(node, kind(level), self.flags)?;
         self.add(level + 1, node.first_key(), &[], id)
     }
@@ -193,28 +193,28 @@ fn kind(level: usize) -> u16 {
 
 /// The elements of a page.
 #[derive(Debug, Default)]
-struct Node {
-    elements: Vec<Element>,
+struct PageDraft {
+    elements: Vec<DraftElement>,
     /// Key and value of each, without gaps.
     data: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Element {
+struct DraftElement {
     key_bytes: usize,
     value_bytes: usize,
     /// In a branch: the number of a page.
     child: u64,
 }
 
-impl Node {
+impl PageDraft {
     /// The length of the page up to the end of the last element.
     fn bytes(&self) -> usize {
         HEADER_BYTES + ELEMENT_BYTES * self.elements.len() + self.data.len()
     }
 
     fn push(&mut self, key: &[u8], value: &[u8], child: u64) {
-        self.elements.push(Element {
+        self.elements.push(DraftElement {
             key_bytes: key.len(),
             value_bytes: value.len(),
             child,
@@ -224,7 +224,7 @@ impl Node {
     }
 
     /// Takes the last element of a branch away.
-    fn pop(&mut self) -> Option<(Vec<u8>, Element)> {
+    fn pop(&mut self) -> Option<(Vec<u8>, DraftElement)> {
         let element = self.elements.pop()?;
         let key = self.data.split_off(self.data.len() - element.key_bytes);
         Some((key, element))
@@ -273,7 +273,7 @@ mod tests {
     type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
     fn written(buckets: &BTreeMap<&str, Pairs>) -> Vec<u8> {
-        let mut writer = Writer::new(Cursor::new(Vec::new())).unwrap();
+        let mut writer = BboltWriter::new(Cursor::new(Vec::new())).unwrap();
         for (name, pairs) in buckets {
             let mut bucket = writer.bucket(name);
             for (key, value) in pairs {
@@ -293,7 +293,7 @@ mod tests {
             let mut pairs = Pairs::new();
             let visit = |element: super::super::Element<'_>| {
                 pairs.insert(element.key.into(), element.value.into());
-                Ok::<(), crate::snapshot::bbolt::Error>(())
+                Ok::<(), crate::snapshot::bbolt::BboltError>(())
             };
             walker.walk(named.bucket, Order::Key, visit).unwrap();
             all.insert(String::from_utf8(named.name.into()).unwrap(), pairs);
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn what_a_bucket_cannot_hold_is_refused() {
-        let mut writer = Writer::new(Cursor::new(Vec::new())).unwrap();
+        let mut writer = BboltWriter::new(Cursor::new(Vec::new())).unwrap();
         let mut bucket = writer.bucket("key");
         bucket.put(b"b", b"").unwrap();
         for key in [&b""[..], b"a", b"b", &[b'c'; 32_769]] {

@@ -6,10 +6,10 @@ use std::hash::BuildHasher;
 use hashbrown::HashTable;
 
 use super::order::sorted;
-use super::rows::{Row, Rows};
+use super::rows::{KeyRow, Rows};
 use super::{LiveKeys, ValueAt};
 use crate::etcd::ids::Revision;
-use crate::snapshot::store::{Flaw, Record, RecordKey};
+use crate::snapshot::store::{Flaw, KeyRecord, RecordKey};
 
 #[derive(Debug, Default)]
 pub(in crate::snapshot) struct Collector {
@@ -60,26 +60,26 @@ impl Collector {
     pub(in crate::snapshot) fn take(
         &mut self,
         at: RecordKey,
-        record: &Record<'_>,
+        record: &KeyRecord<'_>,
         value: ValueAt,
     ) -> Result<(), Flaw> {
         let row = if at.is_tombstone {
             if record.key.is_empty() {
                 return Err(Flaw::Unknown("it is a tombstone without a key"));
             }
-            Row::default()
+            KeyRow::default()
         } else {
             record.check_put(at.main)?;
-            Row {
+            KeyRow {
                 value: value.offset,
                 value_bytes: value.bytes,
                 created: record.created.0,
                 version: record.version,
                 lease: record.lease.0,
-                ..Row::default()
+                ..KeyRow::default()
             }
         };
-        let row = Row {
+        let row = KeyRow {
             modified: at.main.0,
             sub: at.sub,
             ..row
@@ -101,7 +101,7 @@ impl Collector {
     }
 
     /// Stores the row unless the key has a newer one, and returns the key's row number.
-    fn keep_newest(&mut self, name: &[u8], row: Row) -> Result<u32, Flaw> {
+    fn keep_newest(&mut self, name: &[u8], row: KeyRow) -> Result<u32, Flaw> {
         let [.., a, b, c, d] = self.hasher.hash_one(name).to_le_bytes();
         let slot = Slot {
             hash: u32::from_le_bytes([a, b, c, d]),
@@ -119,7 +119,7 @@ impl Collector {
             match (row.modified, row.sub).cmp(&(stored.modified, stored.sub)) {
                 std::cmp::Ordering::Less => {}
                 std::cmp::Ordering::Greater => {
-                    *stored = Row {
+                    *stored = KeyRow {
                         name_at: stored.name_at,
                         ..row
                     }

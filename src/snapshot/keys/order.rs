@@ -19,7 +19,7 @@ pub(super) fn sorted<'a>(count: u32, name: impl Fn(u32) -> &'a [u8]) -> Vec<u32>
             continue;
         }
         words.clear();
-        words.extend(group.iter().map(|place| Word::of(rest(*place), *place)));
+        words.extend(group.iter().map(|place| SortWord::of(rest(*place), *place)));
         words.sort_unstable();
         let mut run_start = 0;
         for (at, (slot, word)) in group.iter_mut().zip(&words).enumerate() {
@@ -38,14 +38,14 @@ pub(super) fn sorted<'a>(count: u32, name: impl Fn(u32) -> &'a [u8]) -> Vec<u32>
 
 /// Eight bytes of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Word {
+struct SortWord {
     bytes: [u8; WORD_BYTES],
     /// How many of them the key has; one more if it goes on after them.
     length: u32,
     place: u32,
 }
 
-impl Word {
+impl SortWord {
     fn of(rest: &[u8], place: u32) -> Self {
         let mut bytes = [0; WORD_BYTES];
         let mut length = 0;

@@ -6,14 +6,14 @@ use crate::etcd::ids::{LeaseId, Revision};
 /// Keys in the order in which they were first met.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rows {
-    rows: Vec<Row>,
+    rows: Vec<KeyRow>,
     /// The keys themselves, one after the other.
     names: Vec<u8>,
 }
 
 /// The newest record of a key.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Row {
+pub(super) struct KeyRow {
     /// Where its name begins; it ends where that of the next row begins.
     pub(super) name_at: usize,
     pub(super) value: u64,
@@ -33,13 +33,13 @@ impl Rows {
         self.rows.len()
     }
 
-    pub(super) fn push(&mut self, name: &[u8], row: Row) {
+    pub(super) fn push(&mut self, name: &[u8], row: KeyRow) {
         let name_at = self.names.len();
         self.names.extend_from_slice(name);
-        self.rows.push(Row { name_at, ..row });
+        self.rows.push(KeyRow { name_at, ..row });
     }
 
-    pub(super) fn row_mut(&mut self, place: u32) -> Option<&mut Row> {
+    pub(super) fn row_mut(&mut self, place: u32) -> Option<&mut KeyRow> {
         self.rows.get_mut(usize::try_from(place).ok()?)
     }
 
@@ -82,7 +82,7 @@ impl Rows {
             };
             let name_bytes = name.len();
             self.names.copy_within(name, names_end);
-            self.rows[live] = Row {
+            self.rows[live] = KeyRow {
                 name_at: names_end,
                 ..row
             };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Flaw, bytes, number, open_enum, text};
 use crate::etcd::secret::Secret;
-use crate::etcd::wire::Fields;
+use crate::etcd::wire::WireFields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
 /// The hash is specific to this member if an entry of 3.4 set the password.
@@ -13,7 +13,7 @@ pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, Use
     let mut hash: &[u8] = b"";
     let mut login = Login::Unspecified;
     let mut roles = Vec::new();
-    let mut fields = Fields::of(value);
+    let mut fields = WireFields::of(value);
     while let Some((field, wire)) = fields.next()? {
         match field {
             1 => name = bytes(field, wire)?,
@@ -42,7 +42,7 @@ pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, Use
 
 fn options(options: &[u8]) -> Result<Login, Flaw> {
     let mut login = Login::Password;
-    let mut fields = Fields::of(options);
+    let mut fields = WireFields::of(options);
     while let Some((field, wire)) = fields.next()? {
         if field == 1 {
             login = match number(field, wire)? {
@@ -58,7 +58,7 @@ fn options(options: &[u8]) -> Result<Login, Flaw> {
 pub(in crate::snapshot) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), Flaw> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
-    let mut fields = Fields::of(value);
+    let mut fields = WireFields::of(value);
     while let Some((field, wire)) = fields.next()? {
         match field {
             1 => name = bytes(field, wire)?,
@@ -78,7 +78,7 @@ fn permission(permission: &[u8]) -> Result<Permission, Flaw> {
         key: Bytes::new(),
         range_end: Bytes::new(),
     };
-    let mut fields = Fields::of(permission);
+    let mut fields = WireFields::of(permission);
     while let Some((field, wire)) = fields.next()? {
         match field {
             1 => found.kind = open_enum(field, wire)?,

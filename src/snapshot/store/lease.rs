@@ -2,10 +2,10 @@
 
 use super::{Flaw, number, open_enum, signed, u64_be};
 use crate::etcd::ids::{LeaseId, MemberId};
-use crate::etcd::wire::Fields;
+use crate::etcd::wire::WireFields;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lease {
+pub struct LeaseRecord {
     pub id: LeaseId,
     /// As granted, in seconds.
     pub ttl: i64,
@@ -13,10 +13,10 @@ pub struct Lease {
     pub remaining: i64,
 }
 
-pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<Lease, Flaw> {
+pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<LeaseRecord, Flaw> {
     let id = u64_be("the key of a lease", key)?.cast_signed();
-    let mut found = Lease::default();
-    let mut fields = Fields::of(value);
+    let mut found = LeaseRecord::default();
+    let mut fields = WireFields::of(value);
     while let Some((field, wire)) = fields.next()? {
         match field {
             1 => found.id = LeaseId(signed(field, wire)?),
@@ -38,7 +38,7 @@ pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<Lease, Flaw
 /// for corrupt.
 pub(in crate::snapshot) fn alarm(key: &[u8], value: &[u8]) -> Result<(MemberId, i32), Flaw> {
     let (mut member, mut kind) = (MemberId(0), 0);
-    let mut fields = Fields::of(key);
+    let mut fields = WireFields::of(key);
     while let Some((field, wire)) = fields.next()? {
         match field {
             1 => member = MemberId(number(field, wire)?),
@@ -64,7 +64,7 @@ mod tests {
         let id = 0x76fd_a1f8_234a_72df_i64;
         let value = b"\x08\xdf\xe5\xa9\x9a\x82\xbf\xe8\xfe\x76\x10\x90\x1c";
         let found = lease(&id.to_be_bytes(), value).unwrap();
-        let expected = Lease {
+        let expected = LeaseRecord {
             id: LeaseId(id),
             ttl: 3600,
             remaining: 0,

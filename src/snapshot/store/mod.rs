@@ -16,9 +16,9 @@ mod revision;
 pub(super) use auth::{role, user};
 pub use cluster::{ConfState, Downgrade};
 pub(super) use cluster::{json, member, member_id};
-pub use lease::Lease;
+pub use lease::LeaseRecord;
 pub(super) use lease::{alarm, lease};
-pub(super) use record::{Record, put, without_lease};
+pub(super) use record::{KeyRecord, put, without_lease};
 pub(super) use revision::RecordKey;
 
 use crate::etcd::wire;
@@ -28,7 +28,7 @@ pub enum Flaw {
     #[error("{what} has {bytes} bytes")]
     Length { what: &'static str, bytes: usize },
     #[error("its value cannot be read: {0}")]
-    Wire(#[from] wire::Flaw),
+    Wire(#[from] wire::WireFlaw),
     #[error("field {0} of its value has another form than it should")]
     Form(u64),
     #[error("{0} is out of range")]

@@ -6,11 +6,11 @@ use prost::Message as _;
 use super::{Flaw, bytes, signed};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::storagepb;
-use crate::etcd::wire::Fields;
+use crate::etcd::wire::WireFields;
 
 /// A stored key with everything but its value. Of a tombstone only the key is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::snapshot) struct Record<'a> {
+pub(in crate::snapshot) struct KeyRecord<'a> {
     pub(in crate::snapshot) key: &'a [u8],
     pub(in crate::snapshot) created: Revision,
     pub(in crate::snapshot) modified: Revision,
@@ -23,10 +23,10 @@ pub(in crate::snapshot) struct Record<'a> {
     pub(in crate::snapshot) value_bytes: usize,
 }
 
-impl<'a> Record<'a> {
+impl<'a> KeyRecord<'a> {
     pub(in crate::snapshot) fn decode(record: &'a [u8]) -> Result<Self, Flaw> {
         let mut found = Self::default();
-        let mut fields = Fields::of(record);
+        let mut fields = WireFields::of(record);
         while let Some((field, wire)) = fields.next()? {
             match field {
                 1 => found.key = bytes(field, wire)?,
@@ -66,7 +66,7 @@ impl<'a> Record<'a> {
 /// A record without the lease that its key was put with.
 pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Flaw> {
     let mut kept = Vec::with_capacity(record.len());
-    let mut fields = Fields::of(record);
+    let mut fields = WireFields::of(record);
     let mut start = 0;
     while let Some((field, _)) = fields.next()? {
         let end = record.len() - fields.rest_bytes();
@@ -100,8 +100,8 @@ mod tests {
     #[test]
     fn a_put_is_read() {
         let stored = b"\x0a\x05key/2\x10\x03\x18\x03\x20\x01\x2a\x05val-2";
-        let record = Record::decode(stored).unwrap();
-        let expected = Record {
+        let record = KeyRecord::decode(stored).unwrap();
+        let expected = KeyRecord {
             key: b"key/2",
             created: Revision(3),
             modified: Revision(3),
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(record, expected);
         assert!(record.check_put(Revision(3)).is_ok());
         assert!(record.check_put(Revision(4)).is_err());
-        let leased = Record::decode(b"\x2a\x00\x30\x07\x0a\x01k\x3d\0\0\0\0").unwrap();
+        let leased = KeyRecord::decode(b"\x2a\x00\x30\x07\x0a\x01k\x3d\0\0\0\0").unwrap();
         assert_eq!((leased.key, leased.lease), (&b"k"[..], LeaseId(7)));
         assert_eq!((leased.value_at, leased.value_bytes), (2, 0));
     }
@@ -140,32 +140,32 @@ mod tests {
 
     #[test]
     fn a_tombstone_names_only_the_key() {
-        let record = Record::decode(b"\x0a\x07key/145").unwrap();
-        let expected = Record {
+        let record = KeyRecord::decode(b"\x0a\x07key/145").unwrap();
+        let expected = KeyRecord {
             key: b"key/145",
-            ..Record::default()
+            ..KeyRecord::default()
         };
         assert_eq!(record, expected);
     }
 
     #[test]
     fn what_no_etcd_writes_is_refused() {
-        assert!(Record::decode(b"\x0a\x07key").is_err());
-        assert!(Record::decode(b"\x08\x07").is_err());
-        assert!(Record::decode(b"\x12\x00").is_err());
+        assert!(KeyRecord::decode(b"\x0a\x07key").is_err());
+        assert!(KeyRecord::decode(b"\x08\x07").is_err());
+        assert!(KeyRecord::decode(b"\x12\x00").is_err());
         for (created, version) in [(0, 1), (4, 1), (-1, 1), (3, 0), (3, -1)] {
-            let record = Record {
+            let record = KeyRecord {
                 key: b"k",
                 created: Revision(created),
                 modified: Revision(3),
                 version,
-                ..Record::default()
+                ..KeyRecord::default()
             };
             assert!(
                 record.check_put(Revision(3)).is_err(),
                 "{created} {version}"
             );
         }
-        assert!(Record::default().check_put(Revision(0)).is_err());
+        assert!(KeyRecord::default().check_put(Revision(0)).is_err());
     }
 }

@@ -98,7 +98,7 @@ impl Options {
     }
 
     fn write(&self, source: &DbFile, origin: &Origin) -> Result<Report, Fatal> {
-        let unreadable = |error: snapshot::Error| {
+        let unreadable = |error: snapshot::DatabaseError| {
             let causes = with_causes(&error);
             let message = format!("cannot read the primary's database: {causes}");
             Fatal::new(Exit::Failed, message)
@@ -149,7 +149,10 @@ impl Options {
 }
 
 /// What the ledger is to say.
-fn state(source: &DbFile, contents: &Contents) -> Result<PrimaryState, snapshot::bbolt::Error> {
+fn state(
+    source: &DbFile,
+    contents: &Contents,
+) -> Result<PrimaryState, snapshot::bbolt::BboltError> {
     let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let digests = snapshot::digests(source, &contents.keys, &digest_key)?;
     let settings = Settings {

@@ -19,7 +19,7 @@ use std::time::SystemTime;
 
 use x509_parser::x509::X509Version;
 
-use super::certificate::Role;
+use super::certificate::TlsRole;
 use super::fault::Fault;
 
 pub(super) use parsed::Parsed;
@@ -28,11 +28,11 @@ pub(super) use parsed::Parsed;
 const SIGNATURE_CHECKS_MAX: usize = 100;
 
 /// The conditions that a certificate is verified under.
-pub(super) struct Rules<'a> {
+pub(super) struct ChainRules<'a> {
     pub(super) roots: &'a [Parsed<'a>],
     /// The file of the roots and its option, for messages.
     pub(super) trusted: &'a str,
-    pub(super) role: Role,
+    pub(super) role: TlsRole,
     pub(super) now: SystemTime,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Rules<'a> {
 pub(super) fn verify<'a>(
     leaf: &'a Parsed<'a>,
     intermediates: &'a [Parsed<'a>],
-    rules: &'a Rules<'a>,
+    rules: &'a ChainRules<'a>,
 ) -> Result<(), Fault> {
     check_alone(leaf, rules.now)?;
     check_usage(leaf, rules.role)?;
@@ -57,7 +57,7 @@ pub(super) fn verify<'a>(
 
 /// A depth-first search for a chain. Chains begin with the leaf.
 struct Search<'a> {
-    rules: &'a Rules<'a>,
+    rules: &'a ChainRules<'a>,
     intermediates: &'a [Parsed<'a>],
     checks_left: usize,
 }
@@ -77,7 +77,7 @@ impl<'a> Search<'a> {
             self.checks_left = left.ok_or_else(|| Fault::unusable("its chain has too many CAs"))?;
             let outcome = match signature::verify_certificate(&child.x509, &issuer.x509) {
                 // Another CA of the same name.
-                Err(signature::Error::Mismatch) => continue,
+                Err(signature::SignatureError::Mismatch) => continue,
                 Err(error) => Err(Fault::unusable(error)),
                 Ok(()) => self.follow(&chain, issuer, is_root),
             };
@@ -156,11 +156,11 @@ fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Resu
 }
 
 /// The extended key usage of a CA limits all certificates below it.
-fn check_usage(certificate: &Parsed<'_>, role: Role) -> Result<(), Fault> {
+fn check_usage(certificate: &Parsed<'_>, role: TlsRole) -> Result<(), Fault> {
     let usage = certificate.extensions.extended_key_usage.as_ref();
     let is_allowed = usage.is_none_or(|usage| match role {
-        Role::Client => usage.any || usage.client_auth,
-        Role::Server => usage.any || usage.server_auth,
+        TlsRole::Client => usage.any || usage.client_auth,
+        TlsRole::Server => usage.any || usage.server_auth,
     });
     is_allowed.then_some(()).ok_or(Fault::WrongUsage { role })
 }

@@ -20,7 +20,7 @@ use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
 use Hash::{Sha256, Sha384, Sha512};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::tls) enum Error {
+pub(in crate::tls) enum SignatureError {
     #[error("the signature was not made with its key")]
     Mismatch,
     #[error("its chain has an insecure or unknown signature, such as SHA-1: sign with SHA-256")]
@@ -104,13 +104,14 @@ pub(in crate::tls) fn verify_handshake(
     scheme: SignatureScheme,
     message: &[u8],
     signature: &[u8],
-) -> Result<(), Error> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| Error::Key)?;
+) -> Result<(), SignatureError> {
+    let (_, certificate) =
+        X509Certificate::from_der(certificate).map_err(|_| SignatureError::Key)?;
     let key = certificate.public_key();
-    let algorithm = find(&SCHEMES, &scheme).ok_or(Error::Algorithm)?;
+    let algorithm = find(&SCHEMES, &scheme).ok_or(SignatureError::Algorithm)?;
     // TLS 1.3 ties each curve to one hash, and has no PKCS #1.
     let suits_tls13 = matches!(
-        (Key::of(key).ok_or(Error::Key)?, algorithm),
+        (Key::of(key).ok_or(SignatureError::Key)?, algorithm),
         (Key::P256, Ecdsa(Sha256))
             | (Key::P384, Ecdsa(Sha384))
             | (Key::P521, Ecdsa(Sha512))
@@ -118,7 +119,7 @@ pub(in crate::tls) fn verify_handshake(
             | (Key::Rsa, RsaPss(_))
     );
     if version != ProtocolVersion::TLSv1_2 && !suits_tls13 {
-        return Err(Error::Algorithm);
+        return Err(SignatureError::Algorithm);
     }
     verify(key, algorithm, message, signature)
 }
@@ -127,8 +128,8 @@ pub(in crate::tls) fn verify_handshake(
 pub(super) fn verify_certificate(
     child: &X509Certificate<'_>,
     issuer: &X509Certificate<'_>,
-) -> Result<(), Error> {
-    let algorithm = Algorithm::of(&child.signature).ok_or(Error::Algorithm)?;
+) -> Result<(), SignatureError> {
+    let algorithm = Algorithm::of(&child.signature).ok_or(SignatureError::Algorithm)?;
     let (message, signature) = (child.tbs_certificate.as_ref(), &child.signature_value.data);
     verify(issuer.public_key(), algorithm, message, signature)
 }
@@ -138,13 +139,13 @@ fn verify(
     algorithm: Algorithm,
     message: &[u8],
     signature: &[u8],
-) -> Result<(), Error> {
+) -> Result<(), SignatureError> {
     let bytes: &[u8] = &key.subject_public_key.data;
     let by_ring = |algorithm: &'static dyn VerificationAlgorithm| {
         let key = UnparsedPublicKey::new(algorithm, bytes);
         key.verify(message, signature).is_ok()
     };
-    let is_valid = match (Key::of(key).ok_or(Error::Key)?, algorithm) {
+    let is_valid = match (Key::of(key).ok_or(SignatureError::Key)?, algorithm) {
         (Key::Rsa, RsaPkcs1(Sha256)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA256),
         (Key::Rsa, RsaPkcs1(Sha384)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA384),
         (Key::Rsa, RsaPkcs1(Sha512)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA512),
@@ -173,7 +174,7 @@ fn verify(
         ),
         _ => false,
     };
-    is_valid.then_some(()).ok_or(Error::Mismatch)
+    is_valid.then_some(()).ok_or(SignatureError::Mismatch)
 }
 
 fn by_rust_crypto<S>(

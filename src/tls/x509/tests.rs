@@ -22,10 +22,10 @@ fn leaf(ca: &CertifiedIssuer<'_, KeyPair>) -> Vec<u8> {
 
 fn check(leaf: &[u8], intermediates: &[Parsed<'_>], root: &[u8]) -> Result<(), String> {
     let leaf = Parsed::new(leaf).ok_or("malformed")?;
-    let rules = Rules {
+    let rules = ChainRules {
         roots: &[Parsed::new(root).unwrap()],
         trusted: "the file",
-        role: Role::Client,
+        role: TlsRole::Client,
         now: SystemTime::now(),
     };
     verify(&leaf, intermediates, &rules).map_err(|fault| fault.to_string())

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use etcd_syncer::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::join::{Error, Found, Lookup, find_self};
+use etcd_syncer::peer::join::{Enrollment, JoinError, Lookup, find_self};
 use etcd_syncer::peer::kind::MessageKind;
 use etcd_syncer::peer::stats::Channel;
-use etcd_syncer::peer::{Config, Inbound, Refused};
+use etcd_syncer::peer::{Inbound, Refused, TransportConfig};
 use prost::Message as _;
 
 use crate::fast::peer::client::SOON;
@@ -148,7 +148,7 @@ async fn the_other_url_is_tried() {
 #[tokio::test]
 async fn a_silent_stream_is_dialled_anew_and_a_closed_one_too() {
     let member = FakeMember::start(7).await;
-    let config = Config {
+    let config = TransportConfig {
         silence: Duration::from_millis(1500),
         ..config()
     };
@@ -273,7 +273,7 @@ async fn the_post_queue_is_bounded() {
 #[tokio::test]
 async fn members_come_go_and_move() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
-    let config = Config {
+    let config = TransportConfig {
         poll_interval: Duration::from_secs(3600),
         ..config()
     };
@@ -371,11 +371,11 @@ async fn we_find_ourselves_among_the_members() {
     ] {
         assert!(text.contains(cause), "{cause} is not in {text}");
     }
-    assert!(matches!(error, Error::NoAnswer(causes) if causes.0.len() == 4));
+    assert!(matches!(error, JoinError::NoAnswer(causes) if causes.0.len() == 4));
     let all = [silent.url(), member.url()];
     member.list(&[&member], "http://us:1");
     let lookup = find_self(None, &all, "http://us:1/", limit).await.unwrap();
-    let Lookup::Found(Found {
+    let Lookup::Found(Enrollment {
         identity,
         members,
         versions,
@@ -392,7 +392,7 @@ async fn we_find_ourselves_among_the_members() {
     let voter = find_self(None, &all, &member.url(), limit)
         .await
         .unwrap_err();
-    assert!(matches!(voter, Error::RunningMember { name, .. } if name == "m7"));
+    assert!(matches!(voter, JoinError::RunningMember { name, .. } if name == "m7"));
 }
 
 #[tokio::test]

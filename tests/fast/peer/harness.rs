@@ -11,7 +11,7 @@ use etcd_syncer::etcd::member::Member;
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 use etcd_syncer::peer::kind::MessageKind;
 use etcd_syncer::peer::version::{ClusterVersion, Version, Versions};
-use etcd_syncer::peer::{Config, Identity, Inbound, Received, Refused, Transport};
+use etcd_syncer::peer::{Identity, Inbound, Received, Refused, Transport, TransportConfig};
 use etcd_syncer::tls::Port;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -54,8 +54,8 @@ impl Drop for Learner {
 }
 
 /// Short times, so that tests are short.
-pub(crate) fn config() -> Config {
-    Config {
+pub(crate) fn config() -> TransportConfig {
+    TransportConfig {
         link_heartbeat: Duration::from_millis(100),
         poll_interval: Duration::from_millis(100),
         hold_after_mute: Duration::from_millis(500),
@@ -63,7 +63,7 @@ pub(crate) fn config() -> Config {
         snapshot_silence: SOON,
         snapshot_retry_min: Duration::from_secs(3),
         snapshot_retry_max: Duration::from_secs(6),
-        ..Config::default()
+        ..TransportConfig::default()
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn port(listener: TcpListener) -> Arc<Port> {
 
 impl Learner {
     /// A transport that serves but knows nobody. Its spool is its own, unless there is one.
-    pub(crate) async fn start(mut config: Config) -> Self {
+    pub(crate) async fn start(mut config: TransportConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let own = || folder.path().join("spool");
         let spool = config.spool.get_or_insert_with(own).clone();
@@ -107,7 +107,7 @@ impl Learner {
         Self::joined_with(config(), members).await
     }
 
-    pub(crate) async fn joined_with(config: Config, members: &[&FakeMember]) -> Self {
+    pub(crate) async fn joined_with(config: TransportConfig, members: &[&FakeMember]) -> Self {
         let learner = Self::start(config).await;
         learner.join(members);
         learner

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use etcd_syncer::peer::Config;
+use etcd_syncer::peer::TransportConfig;
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::stats::Channel;
 use prost::Message as _;
@@ -126,7 +126,7 @@ async fn random_and_changed_requests_do_no_harm() {
 #[tokio::test]
 async fn absurd_bodies_are_cut_off() {
     let member = FakeMember::start(7).await;
-    let config = Config {
+    let config = TransportConfig {
         frame_bytes_max: 1 << 20,
         ..config()
     };

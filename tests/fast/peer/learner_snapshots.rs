@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::raftpb::{ConfState, Message};
-use etcd_syncer::learner::{Cut, Delivery, End, conf_state_to_raft};
+use etcd_syncer::learner::{Cut, Delivery, LearnerEnd, conf_state_to_raft};
 use etcd_syncer::peer::Refused;
 use etcd_syncer::peer::kind::MessageKind;
 use prost::Message as _;
@@ -20,7 +20,7 @@ use crate::fast::peer::snapshots::{A_WHILE, database};
 
 impl Running {
     /// Its end, which comes soon.
-    async fn end(&mut self) -> End {
+    async fn end(&mut self) -> LearnerEnd {
         let end = timeout(SOON, &mut self.end).await;
         end.expect("it ends").unwrap()
     }
@@ -192,7 +192,7 @@ async fn a_snapshot_beyond_our_log_is_installed_and_entries_go_on_from_there() {
     let answer = stage.hear().await;
     assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
     stage.running.stop.cancel();
-    assert!(matches!(stage.running.end().await, End::Stopped));
+    assert!(matches!(stage.running.end().await, LearnerEnd::Stopped));
 }
 
 /// The leader keeps its log for the snapshot's answer, and sends a new one to whoever speaks.
@@ -292,7 +292,7 @@ async fn a_snapshot_without_us_ends_the_stream_in_silence() {
     metadata.conf_state.as_mut().unwrap().learners = vec![8];
     let upload = stage.send(&message).await;
     let end = stage.running.end().await;
-    assert!(matches!(end, End::Raft(_)), "{end:?}");
+    assert!(matches!(end, LearnerEnd::Raft(_)), "{end:?}");
     assert!(
         end.to_string().contains("does not have this member"),
         "{end}"

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::kind::MessageKind;
-use etcd_syncer::peer::{Config, Inbound};
+use etcd_syncer::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 use tokio::time::timeout;
 
@@ -46,7 +46,7 @@ async fn a_stream_begins_at_once_and_is_kept_alive() {
 
 #[test]
 fn link_heartbeats_are_frequent_enough_by_default() {
-    assert!(Config::default().link_heartbeat <= Duration::from_millis(1666));
+    assert!(TransportConfig::default().link_heartbeat <= Duration::from_millis(1666));
 }
 
 #[tokio::test]
@@ -203,7 +203,7 @@ async fn a_post_is_taken_or_told_why_not() {
 #[tokio::test]
 async fn a_body_beyond_the_limit_is_refused() {
     let member = FakeMember::start(7).await;
-    let config = Config {
+    let config = TransportConfig {
         frame_bytes_max: 100_000,
         ..config()
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer::learner::{Channels, Cut, Delivery, End, Installed, Learner, View};
+use etcd_syncer::learner::{Channels, Cut, Delivery, Installed, Learner, LearnerEnd, LearnerView};
 use etcd_syncer::peer::snapshot::SpoolFile;
 use etcd_syncer::peer::{Inbound, Transport};
 use tokio::sync::{mpsc, watch};
@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 /// A learner's task.
 pub(crate) struct Running {
-    pub(crate) end: JoinHandle<End>,
+    pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
     pub(crate) trouble: watch::Sender<Option<String>>,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<LearnerView>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -36,7 +36,7 @@ impl Running {
     ) -> Self {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
         let (durable, durable_out) = watch::channel(RaftIndex(0));
-        let (view_in, view) = watch::channel(View::default());
+        let (view_in, view) = watch::channel(LearnerView::default());
         let trouble = watch::Sender::default();
         let channels = Channels {
             inbox,

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::raftpb::Message;
 use etcd_syncer::peer::codec::encode_message;
-use etcd_syncer::peer::snapshot::Phase;
-use etcd_syncer::peer::{Config, Inbound};
+use etcd_syncer::peer::snapshot::TransferPhase;
+use etcd_syncer::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 
 use crate::fast::peer::client::{Answer, SOON, Upload, call, exchange, parse, request};
@@ -28,7 +28,7 @@ async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
 fn why(learner: &Learner) -> String {
     let progress = learner.transport.snapshot_progress();
     match progress.unwrap().phase {
-        Phase::Failed { why, .. } => why,
+        TransferPhase::Failed { why, .. } => why,
         other => panic!("{other:?}"),
     }
 }
@@ -88,7 +88,7 @@ async fn a_transfer_that_breaks_off_before_its_stated_length_leaves_nothing() {
 #[tokio::test]
 async fn a_full_disk_stops_a_transfer_and_is_named() {
     let leader = FakeMember::start(7).await;
-    let settings = Config {
+    let settings = TransportConfig {
         spool_free_bytes_min: u64::MAX,
         ..config()
     };
@@ -160,7 +160,7 @@ async fn without_a_spool_every_snapshot_fails() {
 #[tokio::test]
 async fn a_database_without_an_end_is_cut_at_the_limit() {
     let leader = FakeMember::start(7).await;
-    let settings = Config {
+    let settings = TransportConfig {
         snapshot_bytes_max: 3 << 20,
         ..config()
     };
@@ -181,7 +181,7 @@ async fn a_database_without_an_end_is_cut_at_the_limit() {
 #[tokio::test]
 async fn exactly_the_limit_is_no_failure() {
     let leader = FakeMember::start(7).await;
-    let settings = Config {
+    let settings = TransportConfig {
         snapshot_bytes_max: 2_000_000,
         ..config()
     };
@@ -206,7 +206,7 @@ async fn a_sender_that_falls_silent_or_only_keeps_us_busy_is_cut() {
     for is_silent in [true, false] {
         let leader = FakeMember::start(7).await;
         let silence = Duration::from_secs(1);
-        let settings = Config {
+        let settings = TransportConfig {
             snapshot_silence: silence,
             ..config()
         };
@@ -289,7 +289,7 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
 async fn h13_what_is_no_snapshot_is_refused_slowly() {
     let leader = FakeMember::start(7).await;
     for (what, bytes) in bad_envelopes(&leader) {
-        let settings = Config {
+        let settings = TransportConfig {
             hold_after_mute: Duration::from_millis(100),
             ..config()
         };

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::peer::codec::encode_message;
 use etcd_syncer::peer::kind::MessageKind;
-use etcd_syncer::peer::snapshot::{Cancelled, Phase};
-use etcd_syncer::peer::{Config, Inbound, Received};
+use etcd_syncer::peer::snapshot::{Cancelled, TransferPhase};
+use etcd_syncer::peer::{Inbound, Received, TransportConfig};
 use prost::Message as _;
 
 use crate::fast::peer::client::{SOON, Upload};
@@ -19,8 +19,8 @@ use crate::fast::peer::member::{FakeMember, Reply};
 pub(crate) const A_WHILE: Duration = Duration::from_millis(300);
 
 /// Who does not answer at once takes far longer than [`SOON`].
-pub(crate) fn patient() -> Config {
-    Config {
+pub(crate) fn patient() -> TransportConfig {
+    TransportConfig {
         hold_after_mute: 3 * SOON,
         ..config()
     }
@@ -163,7 +163,7 @@ async fn h13_what_is_not_installed_is_cut_once_the_leader_may_count_us_as_inacti
 #[tokio::test]
 async fn h13_waits_between_failures_grow_and_end_with_a_success() {
     let leader = FakeMember::start(7).await;
-    let settings = Config {
+    let settings = TransportConfig {
         snapshot_retry_min: Duration::from_secs(1),
         snapshot_retry_max: Duration::from_secs(4),
         ..config()
@@ -205,7 +205,7 @@ async fn h13_waits_between_failures_grow_and_end_with_a_success() {
 async fn h13_while_muted_a_snapshot_is_not_even_read_and_then_cut() {
     let leader = FakeMember::start(7).await;
     let hold = Duration::from_secs(2);
-    let settings = Config {
+    let settings = TransportConfig {
         hold_after_mute: hold,
         ..config()
     };
@@ -250,7 +250,7 @@ async fn a_newer_term_ends_a_transfer_at_once_and_without_a_pause() {
     let progress = learner.transport.snapshot_progress().unwrap();
     assert_eq!(
         progress.phase,
-        Phase::Cancelled(Cancelled::NewerTerm(Term(5)))
+        TransferPhase::Cancelled(Cancelled::NewerTerm(Term(5)))
     );
     // What the old leader sends from now on is of no use either.
     let upload = send(&learner, &old, 4, 300).await;
@@ -434,16 +434,16 @@ async fn its_progress_can_be_watched() {
     let first = shown();
     assert_eq!(
         (first.from, first.term, first.index, first.phase),
-        (leader.id, Term(4), RaftIndex(285), Phase::Receiving)
+        (leader.id, Term(4), RaftIndex(285), TransferPhase::Receiving)
     );
     assert!(first.bytes_per_second > 0);
     assert!(upload.chunk(&database(50_000)).await);
     upload.end().await;
     let received = learner.recv_snapshot().await;
     assert_eq!(shown().bytes, 150_000);
-    assert!(matches!(shown().phase, Phase::Held));
+    assert!(matches!(shown().phase, TransferPhase::Held));
     received.installed();
-    assert_eq!(shown().phase, Phase::Installed);
+    assert_eq!(shown().phase, TransferPhase::Installed);
     assert_eq!(upload.answer().await.unwrap().status, 204);
 }
 
@@ -455,7 +455,7 @@ async fn what_an_earlier_process_left_is_removed() {
     for name in ["3-100-7-0.part", "3-90-7-0.db", "notes.txt"] {
         std::fs::write(spool.join(name), "x").unwrap();
     }
-    let settings = Config {
+    let settings = TransportConfig {
         spool: Some(spool),
         ..config()
     };

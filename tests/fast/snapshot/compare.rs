@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_syncer::snapshot::bbolt::{Database, Error as BboltError, Order};
+use etcd_syncer::snapshot::bbolt::{BboltError, Database, Order};
 use etcd_syncer::snapshot::{Contents, value};
 
 use super::judge::{Judge, Keyspace};

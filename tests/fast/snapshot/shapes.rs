@@ -5,7 +5,7 @@ use std::io;
 
 use etcd_syncer::pipeline::resolve::DigestKey;
 use etcd_syncer::snapshot::bbolt::PageSource;
-use etcd_syncer::snapshot::{Contents, Values, digests, read};
+use etcd_syncer::snapshot::{Contents, ValueReader, digests, read};
 use fastrand::Rng;
 
 use super::build::{Shape, build};
@@ -17,7 +17,7 @@ use super::judge::{Judge, Keyspace};
 pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspace, rng: &mut Rng) {
     let wanted: Vec<usize> = (0..contents.keys.len()).filter(|_| rng.bool()).collect();
     let at = |place: usize| contents.keys.get(place).unwrap().value;
-    let mut values = Values::new(
+    let mut values = ValueReader::new(
         file,
         wanted.iter().map(|place| (at(*place), *place)).collect(),
     );

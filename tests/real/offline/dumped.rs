@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::version::Version as Release;
-use etcd_syncer::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, Writer};
+use etcd_syncer::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
 use serde_json::Value;
 
 use crate::harness::{Cluster, Version, on};
@@ -130,7 +130,7 @@ async fn check(version: Version) -> Result<()> {
 async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Result<()> {
     let dir = cluster.data_dir(0)?.to_owned();
     let entries = super::committed_entries(&dir)?;
-    let mut writer = Writer::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
+    let mut writer = WalWriter::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
     let start = Snapshot {
         release: Release::parse(release),
         ..Snapshot::default()

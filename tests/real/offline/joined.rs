@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer::replay::offline::Error;
+use etcd_syncer::replay::offline::RecoveryError;
 
 use super::{at_the_beginning, recovery};
 use crate::harness::{Cluster, Version, Workload, on};
@@ -44,7 +44,7 @@ async fn lagging(version: Version) -> Result<()> {
     let mut checkpoint = at_the_beginning(alone.cluster());
     let missing = alone.after(&checkpoint).err();
     ensure!(
-        matches!(missing, Some(Error::NotHeld { .. })),
+        matches!(missing, Some(RecoveryError::NotHeld { .. })),
         "{missing:?}"
     );
     checkpoint.index = gaps[0].last;
@@ -72,12 +72,15 @@ async fn lagging(version: Version) -> Result<()> {
     wrong.term.0 += 1;
     ensure!(matches!(
         alone.after(&wrong),
-        Err(Error::HistoryConflict { .. })
+        Err(RecoveryError::HistoryConflict { .. })
     ));
     let mut ahead = checkpoint;
     ahead.index = RaftIndex(alone.bound().0 + 1);
     ahead.voters = vec![MemberId(1)];
-    ensure!(matches!(alone.after(&ahead), Err(Error::NothingNew { .. })));
+    ensure!(matches!(
+        alone.after(&ahead),
+        Err(RecoveryError::NothingNew { .. })
+    ));
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::raftpb;
-use etcd_syncer::etcd::wal::{End, MemorySegments, SegmentName, Wal};
+use etcd_syncer::etcd::wal::{MemorySegments, SegmentName, Wal, WalEnd};
 use etcd_syncer::replay::offline::{SnapFile, SnapName};
 use fastrand::Rng;
 
@@ -131,7 +131,7 @@ async fn files(version: Version) -> Result<(SegmentName, Vec<u8>, SnapName, Vec<
     Ok((name, log, snap_name, snap))
 }
 
-fn entries(name: SegmentName, bytes: Vec<u8>) -> Result<(Vec<raftpb::Entry>, End)> {
+fn entries(name: SegmentName, bytes: Vec<u8>) -> Result<(Vec<raftpb::Entry>, WalEnd)> {
     let wal = Wal::open(MemorySegments(vec![(name, Bytes::from(bytes))]))?;
     let entries = wal.all_entries().collect::<Result<Vec<_>, _>>()?;
     Ok((entries, wal.end().clone()))
@@ -149,7 +149,7 @@ fn check_wal(
     let all = found.len() == whole.len();
     ensure!(found == whole[..found.len()], "other entries");
     ensure!(
-        all || shorter || end != End::Clean,
+        all || shorter || end != WalEnd::Clean,
         "{} entries, no word",
         found.len()
     );
@@ -160,7 +160,7 @@ async fn mutated(version: Version) -> Result<()> {
     let (name, log, snap_name, snap) = files(version).await?;
     let (whole, end) = entries(name, log.clone())?;
     ensure!(
-        end == End::Clean && whole.len() > 200,
+        end == WalEnd::Clean && whole.len() > 200,
         "{} entries",
         whole.len()
     );

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::ids::RaftIndex;
-use etcd_syncer::replay::offline::{Error, MemberDir, Recovery};
+use etcd_syncer::replay::offline::{MemberDir, Recovery, RecoveryError};
 use serde_json::Value;
 
 use super::at_the_beginning;
@@ -69,7 +69,7 @@ async fn check(version: Version) -> Result<()> {
     ensure!(found.bound() == RaftIndex(1));
     let refused = found.after(&at_the_beginning(found.cluster())).err();
     ensure!(
-        matches!(refused, Some(Error::Restored { .. })),
+        matches!(refused, Some(RecoveryError::Restored { .. })),
         "{refused:?}"
     );
     let members = found.dirs()[0].membership_at(RaftIndex(1))?;

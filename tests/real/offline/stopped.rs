@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_client::CompactionOptions;
-use etcd_syncer::etcd::wal::End;
-use etcd_syncer::replay::offline::Basis;
+use etcd_syncer::etcd::wal::WalEnd;
+use etcd_syncer::replay::offline::CommitEvidence;
 
 use super::load::Load;
 use super::recovery;
@@ -33,7 +33,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     cluster.stop(0).await?;
     let found = recovery(&cluster, &[0])?;
     let dir = &found.dirs()[0];
-    ensure!(*dir.wal().end() == End::Clean, "{:?}", dir.wal().end());
+    ensure!(*dir.wal().end() == WalEnd::Clean, "{:?}", dir.wal().end());
     ensure!(
         dir.commit() == dir.last().1,
         "a clean stop leaves nothing open"
@@ -54,7 +54,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     ensure!(acknowledged.len() > 100, "{} puts", acknowledged.len());
     let found = recovery(&cluster, &[0])?;
     // The only voter commits what it has.
-    ensure!(matches!(found.basis(), Basis::Elected { .. }));
+    ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
     ensure!(found.bound() == found.dirs()[0].last().1);
     ensure!(found.undetermined().is_empty());
     let ours = Content::of_log(&cluster, &found)?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::wal::{self, Wal};
-use etcd_syncer::replay::offline::{Basis, Error, Recovery};
+use etcd_syncer::replay::offline::{CommitEvidence, Recovery, RecoveryError};
 
 use super::load::Load;
 use super::recovery;
@@ -31,7 +31,7 @@ async fn all_killed(version: Version) -> Result<()> {
         let everything = recovery(&cluster, &[0, 1, 2])?;
         for pair in [[0, 1], [0, 2], [1, 2]] {
             let found = recovery(&cluster, &pair)?;
-            ensure!(matches!(found.basis(), Basis::Elected { .. }));
+            ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
             ensure!(found.bound() >= everything.known());
             let held = Content::of_log(&cluster, &found)?.keys;
             for (key, revision) in &acknowledged {
@@ -59,7 +59,7 @@ async fn all_killed(version: Version) -> Result<()> {
 
 /// One of three decides nothing beyond what it knows, and hides nothing.
 fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
-    ensure!(matches!(found.basis(), Basis::Known { .. }));
+    ensure!(matches!(found.basis(), CommitEvidence::Known { .. }));
     let dir = &found.dirs()[0];
     ensure!(found.bound() == dir.commit() && found.bound() <= everything.bound());
     let open = dir.commit().distance_to(dir.last().1);
@@ -119,7 +119,7 @@ async fn overwritten(version: Version) -> Result<()> {
         cluster.kill(*other)?;
     }
     let all = recovery(&cluster, &[0, 1, 2])?;
-    let Basis::Elected { member } = *all.basis() else {
+    let CommitEvidence::Elected { member } = *all.basis() else {
         anyhow::bail!("{:?}", all.basis());
     };
     let loser = all.dirs()[leader].member();
@@ -157,15 +157,18 @@ async fn directories_that_do_not_belong_together() -> Result<()> {
         )?)
     };
     let foreign = Recovery::of(vec![open(&one)?, open(&other)?]);
-    ensure!(matches!(foreign, Err(Error::OtherCluster { .. })));
+    ensure!(matches!(foreign, Err(RecoveryError::OtherCluster { .. })));
     let twice = Recovery::of(vec![open(&one)?, open(&one)?]);
-    ensure!(matches!(twice, Err(Error::SameMember { .. })));
-    ensure!(matches!(Recovery::of(vec![]), Err(Error::NoDirectory)));
+    ensure!(matches!(twice, Err(RecoveryError::SameMember { .. })));
+    ensure!(matches!(
+        Recovery::of(vec![]),
+        Err(RecoveryError::NoDirectory)
+    ));
     let found = recovery(&one, &[0])?;
     let foreign = super::at_the_beginning(etcd_syncer::etcd::ids::ClusterId(1));
     ensure!(matches!(
         found.after(&foreign),
-        Err(Error::OtherCluster { .. })
+        Err(RecoveryError::OtherCluster { .. })
     ));
     Ok(())
 }

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer::learner::{Cut, Delivery, End};
-use etcd_syncer::peer::join::{Found, Lookup, find_self};
-use etcd_syncer::peer::{Config, Inbound, Transport};
+use etcd_syncer::learner::{Cut, Delivery, LearnerEnd};
+use etcd_syncer::peer::join::{Enrollment, Lookup, find_self};
+use etcd_syncer::peer::{Inbound, Transport, TransportConfig};
 use raft::eraftpb::ConfState;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -70,7 +70,7 @@ pub(crate) type Inbox = mpsc::Receiver<Inbound>;
 /// We, as a member of a real primary.
 pub(crate) struct Us {
     pub(crate) transport: Transport,
-    pub(crate) found: Found,
+    pub(crate) found: Enrollment,
     pub(crate) url: String,
     folder: tempfile::TempDir,
     ended: CancellationToken,
@@ -79,7 +79,7 @@ pub(crate) struct Us {
 
 impl Us {
     /// Joins the primary as a new learner.
-    pub(crate) async fn join(primary: &Cluster, config: Config) -> Result<(Self, Inbox)> {
+    pub(crate) async fn join(primary: &Cluster, config: TransportConfig) -> Result<(Self, Inbox)> {
         let url = format!("http://127.0.0.1:{}", free_port()?);
         primary.add_learner(&url).await?;
         Self::come_back(primary, config, &url).await
@@ -88,7 +88,7 @@ impl Us {
     /// Joins as the learner that the primary has under this URL.
     pub(crate) async fn come_back(
         primary: &Cluster,
-        mut config: Config,
+        mut config: TransportConfig,
         url: &str,
     ) -> Result<(Self, Inbox)> {
         let folder = tempfile::tempdir()?;
@@ -225,7 +225,7 @@ impl Learning {
         self.running.stop.cancel();
         let end = timeout(SOON, &mut self.running.end).await;
         match end.context("it ends")?? {
-            End::Stopped => Ok(self.last),
+            LearnerEnd::Stopped => Ok(self.last),
             other => bail!("it ended otherwise: {other}"),
         }
     }

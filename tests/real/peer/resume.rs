@@ -2,7 +2,7 @@
 //! from there, also when another process leads it by then.
 
 use anyhow::{Result, ensure};
-use etcd_syncer::peer::Config;
+use etcd_syncer::peer::TransportConfig;
 
 use super::member::{Us, beginning, put};
 use crate::harness::{Cluster, Version, on};
@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Version, on};
 async fn goes_on_from_a_cut(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).no_fsync().start().await?;
     // From 3.6 on a log loses its first entry soon: we are there before.
-    let (us, inbox) = Us::join(&primary, Config::default()).await?;
+    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let first = primary.status(0).await?.raft_index();
     learning.follow_to(first).await?;
@@ -25,7 +25,7 @@ async fn goes_on_from_a_cut(version: Version) -> Result<()> {
         if is_restarted {
             primary.restart(0).await?;
         }
-        let (us, inbox) = Us::come_back(&primary, Config::default(), &url).await?;
+        let (us, inbox) = Us::come_back(&primary, TransportConfig::default(), &url).await?;
         ensure!(cut.members.learners == [us.found.identity.us.0], "{cut:?}");
         let index = cut.index;
         let mut learning = us.learn(cut, inbox);

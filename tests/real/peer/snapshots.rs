@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::learner::End;
-use etcd_syncer::peer::Config;
-use etcd_syncer::peer::snapshot::Phase;
+use etcd_syncer::learner::LearnerEnd;
+use etcd_syncer::peer::TransportConfig;
+use etcd_syncer::peer::snapshot::TransferPhase;
 
 use super::member::{SOON, Us, assert_bbolt, beginning, judge, put, snapshots_begun};
 use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
@@ -32,7 +32,7 @@ fn forgotten(version: Version) -> usize {
 async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     let mut primary = forgetful(version).start().await?;
     put(&primary, "early", forgotten(version)).await?;
-    let (us, inbox) = Us::join(&primary, Config::default()).await?;
+    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
 
@@ -53,7 +53,7 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     ensure!(group.learners == [us.found.identity.us.0], "{group:?}");
     let shown = us.transport.snapshot_progress().unwrap();
     ensure!(shown.bytes == snapshot.database.bytes(), "{shown:?}");
-    ensure!(matches!(shown.phase, Phase::Held), "{shown:?}");
+    ensure!(matches!(shown.phase, TransferPhase::Held), "{shown:?}");
 
     // Far more than the log keeps, while nobody answers.
     for _ in 0..10 {
@@ -108,10 +108,10 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let spool = folder.path().join("spool");
     std::fs::write(&spool, "this is no folder")?;
-    let config = Config {
+    let config = TransportConfig {
         spool: Some(spool.clone()),
         snapshot_retry_min: Duration::from_secs(4),
-        ..Config::default()
+        ..TransportConfig::default()
     };
     let (us, inbox) = Us::join(&primary, config).await?;
     let mut learning = us.learn(beginning(), inbox);
@@ -146,7 +146,7 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
     let mut primary = forgetful(version).members(3).start().await?;
     put(&primary, "early", forgotten(version)).await?;
     let old = primary.leader().await?;
-    let (us, inbox) = Us::join(&primary, Config::default()).await?;
+    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let mut snapshot = learning.snapshot().await?;
     primary.move_leader((old + 1) % 3).await?;
@@ -193,7 +193,7 @@ async fn a_move_of_the_leadership_ends_a_held_request() -> Result<()> {
 async fn a_leader_that_is_killed_meanwhile_is_gone_on_with() -> Result<()> {
     let mut primary = forgetful(Version::V3_6).start().await?;
     put(&primary, "early", 3000).await?;
-    let (us, inbox) = Us::join(&primary, Config::default()).await?;
+    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
     primary.kill(0)?;
@@ -218,9 +218,9 @@ async fn is_told_late(version: Version) -> Result<()> {
     put(&primary, "early", forgotten(version)).await?;
     // Less than the time between two link heartbeats.
     let silence = Duration::from_secs(1);
-    let config = Config {
+    let config = TransportConfig {
         silence,
-        ..Config::default()
+        ..TransportConfig::default()
     };
     let (us, inbox) = Us::join(&primary, config).await?;
     let mut learning = us.learn(beginning(), inbox);
@@ -260,12 +260,12 @@ async fn a_leader_that_is_told_late_sends_no_second_snapshot() -> Result<()> {
 async fn a_removal_meanwhile_is_heard() -> Result<()> {
     let mut primary = forgetful(Version::V3_6).start().await?;
     put(&primary, "early", 1000).await?;
-    let (us, inbox) = Us::join(&primary, Config::default()).await?;
+    let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let _snapshot = learning.snapshot().await?;
     primary.remove_member(us.found.identity.us.0).await?;
     let end = tokio::time::timeout(SOON, &mut learning.running.end).await??;
-    ensure!(matches!(end, End::Removed(_)), "{end}");
+    ensure!(matches!(end, LearnerEnd::Removed(_)), "{end}");
     ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
     us.leave().await
 }

@@ -5,13 +5,13 @@ use prost::Message as _;
 
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::{raftpb, storagepb};
-use crate::etcd::wal::{Error, MemorySegments, Metadata, SegmentName, Wal, Writer};
+use crate::etcd::wal::{MemorySegments, Metadata, SegmentName, Wal, WalError, WalWriter};
 
 /// A log in the making.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     pub(super) files: Vec<(SegmentName, Vec<u8>)>,
-    writer: Writer,
+    writer: WalWriter,
 }
 
 impl Default for Log {
@@ -22,7 +22,7 @@ impl Default for Log {
         };
         Self {
             files: Vec::new(),
-            writer: Writer::new(metadata, 0),
+            writer: WalWriter::new(metadata, 0),
         }
     }
 }
@@ -95,7 +95,7 @@ impl Log {
         self
     }
 
-    pub(super) fn open(&self) -> Result<Wal<MemorySegments>, Error> {
+    pub(super) fn open(&self) -> Result<Wal<MemorySegments>, WalError> {
         let files = self.files.iter();
         let files = files.map(|(name, bytes)| (*name, Bytes::from(bytes.clone())));
         Wal::open(MemorySegments(files.collect()))

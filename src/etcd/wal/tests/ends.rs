@@ -1,7 +1,7 @@
 //! How a log ends: torn writes, and what only looks like one.
 
 use super::build::{Log, all};
-use crate::etcd::wal::{End, Error, Problem};
+use crate::etcd::wal::{RecordProblem, WalEnd, WalError};
 
 const VALUE: [u8; 3000] = [7; 3000];
 
@@ -17,17 +17,17 @@ fn log() -> (Log, Vec<usize>) {
     (log, begins)
 }
 
-fn held(log: &Log) -> (usize, End) {
+fn held(log: &Log) -> (usize, WalEnd) {
     let wal = log.open().unwrap();
     (all(&wal).len(), wal.end().clone())
 }
 
-fn is_torn(end: &End, at: usize) -> bool {
-    matches!(end, End::Torn { offset, .. } if *offset == at as u64)
+fn is_torn(end: &WalEnd, at: usize) -> bool {
+    matches!(end, WalEnd::Torn { offset, .. } if *offset == at as u64)
 }
 
-fn is_suspect(end: &End, at: usize, with_records: bool) -> bool {
-    matches!(end, End::Suspect { offset, records, .. }
+fn is_suspect(end: &WalEnd, at: usize, with_records: bool) -> bool {
+    matches!(end, WalEnd::Suspect { offset, records, .. }
         if *offset == at as u64 && *records == with_records)
 }
 
@@ -45,7 +45,7 @@ fn a_file_that_ends_anywhere_in_its_last_record() {
         let (count, end) = held(&cut);
         assert_eq!(count, 9);
         if length == begins[9] {
-            assert_eq!(end, End::Clean);
+            assert_eq!(end, WalEnd::Clean);
         } else {
             assert!(is_torn(&end, begins[9]), "{length}: {end:?}");
         }
@@ -83,14 +83,14 @@ fn a_missing_sector_with_records_behind_it_is_no_clean_end() {
 fn changed_bytes_are_damage() {
     let (mut log, begins) = log();
     log.last()[begins[9] + 900] ^= 1;
-    let Err(Error::Damaged {
+    let Err(WalError::Damaged {
         offset, problem, ..
     }) = log.open()
     else {
         panic!("not refused");
     };
     assert_eq!(offset, begins[9] as u64);
-    assert!(matches!(problem, Problem::Checksum { .. }));
+    assert!(matches!(problem, RecordProblem::Checksum { .. }));
 }
 
 #[test]
@@ -142,20 +142,20 @@ fn only_the_last_file_may_be_torn() {
     let mut torn = log.clone();
     zero_sector_of(&mut torn, begins[9]);
     torn.cut(11).entries(11..=12, 1);
-    assert!(matches!(torn.open(), Err(Error::Damaged { .. })));
+    assert!(matches!(torn.open(), Err(WalError::Damaged { .. })));
     for length in [begins[9], begins[9] + 100] {
         let mut short = log.clone();
         short.cut(11).entries(11..=12, 1);
         short.files[0].1.truncate(length);
-        let Err(Error::Damaged { problem, file, .. }) = short.open() else {
+        let Err(WalError::Damaged { problem, file, .. }) = short.open() else {
             panic!("not refused");
         };
         if length == begins[9] {
             // Nothing in that file shows it, only the next one.
-            assert!(matches!(problem, Problem::Link { .. }), "{problem}");
+            assert!(matches!(problem, RecordProblem::Link { .. }), "{problem}");
             assert!(file.starts_with("0000000000000001-"));
         } else {
-            assert!(matches!(problem, Problem::Beyond { .. }), "{problem}");
+            assert!(matches!(problem, RecordProblem::Beyond { .. }), "{problem}");
         }
     }
 }
@@ -166,9 +166,9 @@ fn lengths_that_no_etcd_writes_are_damage() {
     for (byte, value) in [(0, 0xff), (7, 0x0f), (7, 0xc4)] {
         let mut wrong = log.clone();
         wrong.last()[begins[9] + byte] = value;
-        let Err(Error::Damaged { problem, .. }) = wrong.open() else {
+        let Err(WalError::Damaged { problem, .. }) = wrong.open() else {
             panic!("not refused");
         };
-        assert!(matches!(problem, Problem::Length(_)), "{problem}");
+        assert!(matches!(problem, RecordProblem::Length(_)), "{problem}");
     }
 }

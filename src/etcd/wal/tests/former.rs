@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::etcd::version::Version;
-use crate::etcd::wal::{Directory, End, Error, Wal, locate};
+use crate::etcd::wal::{Directory, Wal, WalEnd, WalError, locate};
 
 const LOG: &[u8] = include_bytes!(concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -17,7 +17,7 @@ impl File {
         Self(tempfile::NamedTempFile::new().unwrap())
     }
 
-    fn read(&self, bytes: &[u8]) -> Result<Wal<Directory>, Error> {
+    fn read(&self, bytes: &[u8]) -> Result<Wal<Directory>, WalError> {
         std::fs::write(self.0.path(), bytes).unwrap();
         Wal::open(locate(self.0.path())?)
     }
@@ -36,7 +36,7 @@ fn it_is_read_like_a_wal() {
     let (first, last) = (wal.first(), wal.last().unwrap().0);
     assert!(indexes(&wal).into_iter().eq(first.0..=last.0));
     assert!(last.0 > first.0 + 20, "{first} to {last}");
-    assert_eq!((wal.commit(), wal.end()), (last, &End::Clean));
+    assert_eq!((wal.commit(), wal.end()), (last, &WalEnd::Clean));
     let releases = [first, last].map(|index| wal.release_of(index));
     let upgraded = [Version::new(3, 5, 33), Version::new(3, 6, 14)];
     assert_eq!(releases, upgraded.map(Some));
@@ -68,7 +68,7 @@ fn a_sector_that_is_missing_at_the_end_is_no_damage() {
     let mut lacking = LOG.to_vec();
     lacking[last..].fill(0);
     let wal = file.read(&lacking).unwrap();
-    assert!(matches!(wal.end(), End::Torn { .. }), "{:?}", wal.end());
+    assert!(matches!(wal.end(), WalEnd::Torn { .. }), "{:?}", wal.end());
     assert!(whole.starts_with(&indexes(&wal)));
     lacking[last..].copy_from_slice(&LOG[last..]);
     lacking[512..1024].fill(0);
@@ -93,7 +93,7 @@ fn no_byte_may_change() {
 fn another_file_is_no_log() {
     for other in [&b""[..], b"etcdsyn", b"something else"] {
         let error = File::new().read(other).unwrap_err();
-        assert!(matches!(error, Error::NoFiles { .. }), "{error}");
+        assert!(matches!(error, WalError::NoFiles { .. }), "{error}");
     }
     assert!(locate(Path::new("/nowhere")).is_err());
 }

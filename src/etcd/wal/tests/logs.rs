@@ -1,16 +1,16 @@
-//! What makes up a log.
+//! Which entries make up a log.
 
 use super::build::{Log, all};
 use crate::etcd::ids::{RaftIndex, Term};
-use crate::etcd::wal::{End, Error, Gap, Problem};
+use crate::etcd::wal::{Gap, RecordProblem, WalEnd, WalError};
 
 fn indexes(log: &Log) -> Vec<u64> {
     all(&log.open().unwrap()).iter().map(|(i, _)| *i).collect()
 }
 
-fn problem(log: &Log) -> Problem {
+fn problem(log: &Log) -> RecordProblem {
     match log.open() {
-        Err(Error::Damaged { problem, .. }) => problem,
+        Err(WalError::Damaged { problem, .. }) => problem,
         other => panic!("{other:?}"),
     }
 }
@@ -24,7 +24,7 @@ fn a_log_over_several_files() {
     log.cut(10).state(2, 9).entries(10..=12, 2);
     log.state(2, 11).prepared();
     let wal = log.open().unwrap();
-    assert_eq!(wal.end(), &End::Clean);
+    assert_eq!(wal.end(), &WalEnd::Clean);
     assert_eq!(wal.commit(), RaftIndex(11));
     assert_eq!(wal.first(), RaftIndex(1));
     assert_eq!(wal.last(), Some((RaftIndex(12), Term(2))));
@@ -39,7 +39,7 @@ fn a_log_over_several_files() {
     }
     for (first, last, missing) in [(0, 3, 0), (5, 13, 13), (13, 13, 13)] {
         let entries = wal.entries(RaftIndex(first), RaftIndex(last));
-        let Err(Error::NotHeld { wanted, .. }) = entries else {
+        let Err(WalError::NotHeld { wanted, .. }) = entries else {
             panic!("{first} to {last}");
         };
         assert_eq!(wanted, RaftIndex(missing));
@@ -117,10 +117,10 @@ fn entries_may_be_missing_before_a_snapshot_only() {
     let mut wrong = log.clone();
     wrong.snapshot(8, 2).entries(10..=10, 2);
     let (last, found) = (RaftIndex(3), RaftIndex(10));
-    assert_eq!(problem(&wrong), Problem::Gap { last, found });
+    assert_eq!(problem(&wrong), RecordProblem::Gap { last, found });
     log.entries(5..=5, 1);
     let found = RaftIndex(5);
-    assert_eq!(problem(&log), Problem::Gap { last, found });
+    assert_eq!(problem(&log), RecordProblem::Gap { last, found });
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_log_whose_old_files_are_gone() {
 fn falling_terms_are_refused() {
     let falls = |log: &Log, at, term| {
         let problem = problem(log);
-        let expected = Problem::TermFalls {
+        let expected = RecordProblem::TermFalls {
             index: RaftIndex(at),
             term: Term(term),
             before: Term(5),
@@ -177,7 +177,7 @@ fn falling_terms_are_refused() {
     let mut snapshot = log.clone();
     snapshot.snapshot(9, 4).entries(10..=10, 6);
     falls(&snapshot, 9, 4);
-    // What is replaced does not count.
+    // Overwritten entries do not count.
     log.entries(2..=2, 3);
     falls(&log, 2, 3);
     let mut log = Log::new();
@@ -222,27 +222,36 @@ fn what_does_not_belong_together_is_refused() {
     log.entries(1..=2, 1);
     let mut other = log.clone();
     other.record(1, vec![0x08, 1, 0x10, 2]);
-    assert_eq!(problem(&other), Problem::Metadata);
+    assert_eq!(problem(&other), RecordProblem::Metadata);
     let mut other = log.clone();
     other.record(6, vec![]);
-    assert_eq!(problem(&other), Problem::RecordType(6));
+    assert_eq!(problem(&other), RecordProblem::RecordType(6));
     let mut other = log.clone();
     other.entry(0, 1, b"");
-    assert_eq!(problem(&other), Problem::Number("an entry's index", 0));
+    assert_eq!(
+        problem(&other),
+        RecordProblem::Number("an entry's index", 0)
+    );
     let mut other = log.clone();
     other.state(1, u64::MAX);
-    assert!(matches!(problem(&other), Problem::Number(_, u64::MAX)));
+    assert!(matches!(
+        problem(&other),
+        RecordProblem::Number(_, u64::MAX)
+    ));
     let mut other = Log::default();
     other.cut(0);
     other.files[0].1.drain(..16);
-    assert_eq!(problem(&other), Problem::NoHead);
+    assert_eq!(problem(&other), RecordProblem::NoHead);
     other.last().clear();
-    assert_eq!(problem(&other), Problem::NoHead);
+    assert_eq!(problem(&other), RecordProblem::NoHead);
     other.prepared();
-    assert_eq!(problem(&other), Problem::NoHead);
+    assert_eq!(problem(&other), RecordProblem::NoHead);
     let mut other = Log::default();
     other.cut(0);
     other.last().truncate(16);
-    assert_eq!(problem(&other), Problem::NoMetadata);
-    assert!(matches!(Log::default().open(), Err(Error::NoFiles { .. })));
+    assert_eq!(problem(&other), RecordProblem::NoMetadata);
+    assert!(matches!(
+        Log::default().open(),
+        Err(WalError::NoFiles { .. })
+    ));
 }

@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::{raftpb, storagepb};
-use crate::etcd::wal::{End, HardState, MemorySegments, Metadata, SegmentName, Wal};
+use crate::etcd::wal::{HardState, MemorySegments, Metadata, SegmentName, Wal, WalEnd};
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<char> = text.chars().filter(|c| c.is_ascii_hexdigit()).collect();
@@ -40,7 +40,7 @@ fn the_head_of_a_file_of_3_5_1() {
     assert_eq!(wal.hard_state(), HardState::default());
     assert_eq!(wal.start().unwrap().index, RaftIndex(0));
     assert_eq!((wal.first(), wal.last()), (RaftIndex(1), None));
-    assert_eq!(wal.end(), &End::Clean);
+    assert_eq!(wal.end(), &WalEnd::Clean);
     assert_eq!(wal.all_entries().count(), 0);
 }
 

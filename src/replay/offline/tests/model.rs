@@ -35,7 +35,7 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The voters before the first entry.
     pub(super) initial: Set,
-    /// What any leader ever committed.
+    /// The entries that any leader ever committed.
     pub(super) committed: Vec<Entry>,
 }
 
@@ -118,7 +118,7 @@ impl Cluster {
     fn elections(&self, at: usize, limits: Limits, steps: &mut Vec<Step>) {
         let voters = self.applied(at);
         let known = self.voters(&self.committed);
-        // raft itself is safe only while nobody is two changes behind.
+        // raft itself is safe only while no member is two changes behind.
         let close = (voters ^ known).count_ones() <= 1;
         if voters & (1 << at) == 0 || !close {
             return;

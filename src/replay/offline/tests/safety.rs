@@ -59,7 +59,7 @@ fn check(cluster: &Cluster, present: Set, known: usize, tally: &mut Tally) {
     tally.decided += 1;
     let log = &cluster.nodes[there[winner]].log;
     assert!(bound <= log.len() && bound >= known);
-    // What counts is what was committed, or goes on from all of it.
+    // The chosen entries are committed, or extend all committed ones.
     let shared = bound.min(cluster.committed.len());
     assert_eq!(
         log[..shared],
@@ -79,7 +79,7 @@ fn check_all(cluster: &Cluster, tally: &mut Tally) {
     for present in 1..1 << cluster.nodes.len() {
         let there = (0..cluster.nodes.len()).filter(|at| present & (1 << at) != 0);
         let most = there.map(|at| cluster.nodes[at].commit).max().unwrap();
-        // What a member wrote down of its knowledge may be old.
+        // A member's stored commit index may be stale.
         for known in 0..=most {
             check(cluster, present, known, tally);
         }

@@ -11,7 +11,7 @@ use prost::Message;
 use super::Etcd;
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
-use crate::etcd::session::{Connection, Login};
+use crate::etcd::session::{Connection, LoginOutcome};
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use crate::pipeline::resolve::Permission;
 use crate::replica::standby::{Auth, Failure, Standby as _};
@@ -30,7 +30,7 @@ impl Auth for Etcd {
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
         if self.cluster.session().credentials().is_some() {
             let connection = self.cluster.connection().await?;
-            return Ok(self.cluster.log_in(&connection).await? == Login::Done);
+            return Ok(self.cluster.log_in(&connection).await? == LoginOutcome::Done);
         }
         let nobody = etcdpb::AuthenticateRequest {
             name: "-".to_owned(),
