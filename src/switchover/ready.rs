@@ -22,6 +22,8 @@ use crate::replica::{Kept, leases_of, shortfall};
 
 /// What a standby may be behind when the primary is frozen, and how long it has to get there.
 const CLOSE: Duration = Duration::from_secs(2);
+/// While it is further behind than this and catches up fast, the freeze waits, so clients need not.
+const CLOSEST: Duration = Duration::from_millis(100);
 const CLOSE_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Revisions that are made while the primary is frozen: in a second or two.
@@ -129,6 +131,7 @@ async fn falls_behind(
 async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let (began, mut owed_before) = (Instant::now(), i64::MAX);
+    let mut behind_before = 2 * CLOSE;
     loop {
         let asked = Instant::now();
         // The question is an entry of the log, and so it is what the standby must get.
@@ -149,6 +152,10 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
             false => (CLOSE, OWED_MAX),
         };
         if behind <= behind_max && owed <= owed_max {
+            if behind > CLOSEST && behind < behind_before * 9 / 10 {
+                behind_before = behind;
+                continue;
+            }
             return Ok(());
         }
         if is_late {

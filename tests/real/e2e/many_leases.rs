@@ -131,7 +131,8 @@ async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
     let cluster = |version| Cluster::builder(version).no_fsync().start();
     let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     // The revisions that an aligned standby lacks under full load have their own price at a switch.
-    let mut syncer = attach(&primary, &other, &["--revisions=any"]).await?;
+    let revisions = std::env::var("ETCD_SYNCER_TEST_REVISIONS").unwrap_or("any".to_owned());
+    let mut syncer = attach(&primary, &other, &[&format!("--revisions={revisions}")]).await?;
     begin(&primary, count).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let (place, told) = watch::channel(primary.client_endpoints());
