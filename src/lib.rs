@@ -8,20 +8,31 @@
 //! # The way of an entry
 //!
 //! ```text
-//!  primary leader
-//!    | raft messages over HTTP
-//!  peer       server and dialers, codecs, the outbound filter       IO
-//!    |
-//!  learner    raft node, order, acknowledgement gate                pure, and one task
-//!    | committed entries
-//!  pipeline   entry (bytes -> operation)                            pure
-//!    |        resolve (operation + primary state -> effect)
-//!    |        plan (effects -> batch)
-//!    |
-//!  replica    one guarded transaction for each batch                IO
-//!    |
-//!  standby    etcd's client API
+//! Transport -> Learner -> CommittedEntry -> Resolver -> Update -> Planner -> Batch
+//!           -> Replica::commit -> Writer -> Standby
 //! ```
+//!
+//! An [`Update`](pipeline::plan::Update) is the seam: a position of the primary, and the
+//! [`Change`](pipeline::resolve::Change) there. Every source ends in updates; only the raft log
+//! needs the resolver. From the resolver to the batch nothing does IO.
+//!
+//! # The way of a snapshot
+//!
+//! ```text
+//! Transport -> Database -> Contents -> Diff -> Update -> Batch -> Replica::commit -> Writer
+//!           -> Standby
+//! ```
+//!
+//! # The way of a promotion
+//!
+//! ```text
+//! look -> promote -> drain -> Replica::fence -> Promoting -> open -> Report
+//! ```
+//!
+//! `switch` freezes the primary where `promote` drains it. Each step is a phase of the one
+//! [`StreamRecord`](ledger::checkpoint::StreamRecord).
+//!
+//! # The folders
 //!
 //! [`ledger`] defines what is stored in the standby beside the keys: the checkpoint and the primary
 //! state. [`snapshot`] reads the primary's databases, which [`replica`] installs. [`daemon`] is the

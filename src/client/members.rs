@@ -52,6 +52,10 @@ impl Members {
         Self(each.collect())
     }
 
+    pub fn each(&self) -> impl Iterator<Item = &Cluster> {
+        self.0.iter()
+    }
+
     /// The cluster of each endpoint that answers within this time.
     pub async fn clusters(&self, patience: Duration) -> Vec<(String, ClusterId)> {
         let asked = self.0.iter().map(|member| async move {

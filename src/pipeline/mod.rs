@@ -8,6 +8,7 @@ pub mod entry;
 mod error;
 pub mod freeze;
 mod input;
+mod inquiry;
 pub mod plan;
 pub mod question;
 mod releases;
@@ -24,7 +25,7 @@ use bytes::Bytes;
 
 use crate::etcd::ids::{MemberId, Revision};
 use plan::{Batch, History, Limits, Planner, Update};
-use resolve::PrimaryState;
+use resolve::{Change, PrimaryState};
 use scope::Scope;
 
 pub use aligned::Alignment;
@@ -56,6 +57,9 @@ pub enum Polled {
     /// Read these keys from the standby, which now holds everything before the entry that asks for
     /// them, and call [`Resolver::provide`]. The names are those on the standby.
     Read(Vec<Bytes>),
+    /// Look for this write in the primary at the state's next revision, and call
+    /// [`Resolver::answer`].
+    Ask(Box<Change>),
     /// Wait for entries.
     Idle,
 }
@@ -121,7 +125,8 @@ impl Pipeline {
         &self.state
     }
 
-    /// For a change that does not come through the pipeline. It must be [settled](Self::is_settled).
+    /// For a change that does not come through the pipeline. It must be
+    /// [settled](Self::is_settled).
     pub fn state_mut(&mut self) -> &mut PrimaryState {
         &mut self.state
     }
@@ -193,11 +198,17 @@ impl Pipeline {
             Err(_) if !self.open().is_empty() => self.writes_all = true,
             Err(error) => return Err(error),
         }
+        if let Some(write) = self.resolver.inquiry.open.clone()
+            && !self.is_ahead()
+        {
+            return Ok(Polled::Ask(write));
+        }
         let wanted = &self.resolver.wanted;
         if !wanted.is_empty() && !self.is_ahead() {
             return Ok(Polled::Read(wanted.clone()));
         }
         if wanted.is_empty()
+            && self.resolver.inquiry.open.is_none()
             && let Some(time) = self.holds()
         {
             return Ok(Polled::Hold(time));

@@ -132,7 +132,7 @@ enum Ahead {
 }
 
 /// Less than what may be received and not be in the standby.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
+pub(super) const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 const NEWEST: Version = LAST_KNOWN[LAST_KNOWN.len() - 1];
 const BEYOND_KNOWN: Version = Version::new(NEWEST.major, NEWEST.minor, NEWEST.patch + 1);
@@ -187,7 +187,7 @@ impl Resolver {
                 Err(error) if error.is_about_releases() => match self.look_ahead(is_open) {
                     Ahead::Settled => {}
                     Ahead::Later => return Ok(None),
-                    Ahead::Never => return Err(error.into()),
+                    Ahead::Never => return self.ask_primary(state, entry, error),
                 },
                 resolution => {
                     if let Some((releases, _)) = &mut self.releases

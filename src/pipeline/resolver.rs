@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raft::eraftpb::ConfState;
 
 use super::entry::{self, Committed, Entry, Op};
+use super::inquiry::Inquiry;
 use super::plan::{Origin, Update};
 use super::releases::{Judges, Releases};
 use super::resolve::{
@@ -45,6 +46,7 @@ pub struct Resolver {
     /// The standby's names of the keys whose values the next entry needs.
     pub(super) wanted: Vec<Bytes>,
     pub(super) values: Values,
+    pub(super) inquiry: Inquiry,
     /// None if the rules are given, and not found out.
     pub(super) releases: Option<(Releases, Option<Judges>)>,
     /// The end of this freeze was looked for in all entries before this one.
@@ -114,6 +116,8 @@ impl Resolver {
     ) -> Option<Update> {
         let CommittedEntry { entry, members } = self.queue.pop_front()?;
         self.values = Values::default();
+        self.inquiry.evidence.clear();
+        self.inquiry.open = None;
         self.open_bytes += entry.data.len();
         let tally = self.tallies.entry(resolved.kind).or_default();
         match resolved.outcome {

@@ -230,6 +230,7 @@ fn values_are_read_by_and_by() {
         let mut read = Vec::new();
         while pipeline.queued() > 0 {
             match pipeline.poll().unwrap() {
+                Polled::Ask(write) => panic!("{write:?}"),
                 Polled::Read(asked) => {
                     read.push(asked.len());
                     let found = asked.into_iter().map(|name| {
@@ -603,7 +604,7 @@ fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
             .updates()
             .last()
             .map(|update| (update.position.index.0, update.frozen)),
-        Polled::Read(_) | Polled::Idle | Polled::Hold(_) => None,
+        Polled::Read(_) | Polled::Ask(_) | Polled::Idle | Polled::Hold(_) => None,
     }
 }
 

@@ -45,8 +45,8 @@ impl Error {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Writes batches in order, each write exactly once; waits as long as waiting can help. After an
-    /// error the checkpoint says how far it came.
+    /// Writes batches in order, each write exactly once; waits as long as waiting can help. After
+    /// an error the checkpoint says how far it came.
     ///
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
     pub(super) async fn commit(&mut self, mut batches: Vec<Batch>) -> Result<Written, Error> {

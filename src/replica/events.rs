@@ -4,8 +4,8 @@ use crate::pipeline::plan::{Batch, Origin, Update, Write};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 
-/// True if a watch of the scope gets no events from the batch, or exactly those that the primary had
-/// in revision `at`.
+/// True if a watch of the scope gets no events from the batch, or exactly those that the primary
+/// had in revision `at`.
 pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     let fits = |update: &Update| {
         let is_part = matches!(update.origin, Origin::Difference | Origin::Correction);

@@ -17,14 +17,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::chain::LINKS_MAX;
-use super::commit;
 use super::proof::History;
-use super::standby::{Auth, Failure, Leases, Standby};
+use super::standby::{Auth, Leases, Standby};
 use super::view::BatchView;
-use super::{Replica, writer};
+use super::{End, Replica, commit, writer};
 use crate::client::Members;
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::exit::{Exit, Halt};
 use crate::pipeline::plan::{Batch, Update};
 use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
@@ -44,54 +42,6 @@ pub struct Input<T = CommittedEntry> {
     /// Told while somebody waits for the standby to have all there is. Without it a second is the
     /// longest that an entry waits for the next revision.
     pub hurry: Option<Arc<Notify>>,
-}
-
-/// Why a replica stopped following.
-#[derive(Debug, thiserror::Error)]
-pub enum End {
-    /// It was told to; nothing is in flight.
-    #[error("stopped")]
-    Stopped,
-    /// It was told to, and the standby did not answer about the batch in flight in time. The next
-    /// process settles it by the checkpoint.
-    #[error("stopped while the standby did not answer")]
-    StoppedInFlight,
-    /// There are no more entries, and all are written.
-    #[error("the input was closed")]
-    Closed,
-    #[error(transparent)]
-    Pipeline(#[from] pipeline::Error),
-    /// A member of the primary runs a release whose rules are not known.
-    #[error(transparent)]
-    Version(#[from] UnknownVersion),
-    #[error(transparent)]
-    Write(#[from] commit::Error),
-    /// A single entry does not fit into a request.
-    #[error("entry {index} does not fit into a request of the standby: {failure}")]
-    TooLarge {
-        index: RaftIndex,
-        /// What the standby said, and the limit that is enough.
-        failure: Failure,
-    },
-}
-
-impl End {
-    /// The halt that this end means; none for an end that was asked for.
-    #[must_use]
-    pub fn halt(&self) -> Option<Halt> {
-        let exit = match self {
-            Self::Stopped | Self::StoppedInFlight | Self::Closed => return None,
-            Self::Write(error) => error.exit(),
-            Self::Pipeline(_) | Self::Version(_) | Self::TooLarge { .. } => Exit::Halted,
-        };
-        Some(Halt::new(exit, self))
-    }
-}
-
-impl From<writer::Error> for End {
-    fn from(error: writer::Error) -> Self {
-        Self::Write(error.into())
-    }
 }
 
 /// How long a batch in flight may keep a process that was told to stop.
@@ -127,6 +77,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Not cancel safe; use `stop`, which lets the batch in flight finish.
     pub async fn follow(&mut self, mut input: Input<impl Feed>, stop: &CancellationToken) -> End {
         input.judge.mark_changed();
+        self.pipeline
+            .resolver
+            .may_ask_primary(input.primary.is_some());
         self.show();
         let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
         let history = History::beginning(index, revision);
@@ -191,6 +144,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 Ok(())
             }
             Polled::Read(keys) => self.provide(keys, stop).await,
+            Polled::Ask(write) => {
+                let asking = Box::pin(self.ask_primary(input.primary.as_ref(), *write));
+                stop.run_until_cancelled(asking).await.ok_or(End::Stopped)
+            }
             // Whoever closed the input waits for the end, perhaps with a snapshot.
             Polled::Idle | Polled::Hold(_) if is_open && self.is_owing() => {
                 self.pay_some(stop).await
@@ -288,7 +245,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 self.write(vec![*batch], stop).await
             }
             // Users would have to come first: that is for the next process.
-            Polled::Batch(_) | Polled::Read(_) | Polled::Hold(_) | Polled::Idle => Ok(()),
+            Polled::Batch(_)
+            | Polled::Read(_)
+            | Polled::Ask(_)
+            | Polled::Hold(_)
+            | Polled::Idle => Ok(()),
         }
     }
 

@@ -27,7 +27,9 @@ mod commit;
 pub mod compare;
 mod deletion;
 mod detach;
+mod end;
 mod events;
+mod evidence;
 mod follow;
 mod former;
 mod hold;
@@ -74,7 +76,8 @@ pub use claim::{
     Claim, Contact, ContactError, Found, Wanted, check_not_promoted, first_contact, if_unreadable,
 };
 pub use commit::Error;
-pub use follow::{End, Input};
+pub use end::End;
+pub use follow::Input;
 pub use kept::Kept;
 pub use metrics::Metrics;
 pub use promotion::{Attached, Promoting, promoted_user, take_user_back};

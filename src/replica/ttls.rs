@@ -10,9 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Replica;
-use super::follow::End;
 use super::standby::{Auth, Leases, Standby};
+use super::{End, Replica};
 use crate::client::Members;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
-use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::plan::{Limits, Put, Write};
 use etcd_syncer::pipeline::resolve::{
     DigestKey, Position, PrimaryState, Rules, Settings, Value, Version,
 };
 use etcd_syncer::pipeline::scope::Scope;
-use etcd_syncer::pipeline::{HistoryPolicy, Pipeline, Polled};
+use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Pipeline, Polled};
 
 /// Create revision, mod revision, version, lease.
 type Meta = (i64, i64, i64, i64);
@@ -98,6 +97,7 @@ fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
                     .collect();
                 pipeline.resolver.provide(values);
             }
+            Polled::Ask(write) => panic!("there is no primary to ask about {write:?}"),
             Polled::Batch(batch) => {
                 for write in batch.writes() {
                     match write {

@@ -95,6 +95,28 @@ impl Version {
 }
 
 impl Binaries {
+    /// A copy of this etcd in `folder` that calls itself patch release 99, or 9.
+    pub fn of_unknown_patch(mut self, folder: &std::path::Path) -> Result<Self> {
+        let (minor, patch) = self.version.rsplit_once('.').context("no patch release")?;
+        let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
+        let copy = folder.join("etcd");
+        // Not written by this process: a child that inherits the open file would make it "busy".
+        let script = r#"LC_ALL=C sed "s/$1/$2/g" "$3" >"$4" && chmod +x "$4""#;
+        let mut command = Command::new("sh");
+        command.args([
+            "-c",
+            script,
+            "sh",
+            &self.version.replace('.', "[.]"),
+            &unknown,
+        ]);
+        if !command.args([&self.etcd, &copy]).status()?.success() {
+            bail!("cannot copy {}", self.etcd.display());
+        }
+        (self.etcd, self.version) = (copy, unknown);
+        Ok(self)
+    }
+
     /// The programs of a release such as `3.6` or `3.6.14`, installed first if need be: the first
     /// call of all may take a minute or two and blocks; later ones in the same process answer at
     /// once.

@@ -105,6 +105,12 @@ impl ClusterBuilder {
         let binaries = tokio::task::spawn_blocking(move || version.binaries())
             .await
             .context("looking for the etcd binaries panicked")??;
+        self.start_from(binaries).await
+    }
+
+    /// The same with other programs than the usual ones of its release.
+    pub async fn start_from(self, binaries: Binaries) -> Result<Cluster> {
+        let version = self.version;
         for attempt in 1.. {
             let mut cluster = self.prepare(&binaries)?;
             let Err(error) = Box::pin(cluster.start_all()).await else {

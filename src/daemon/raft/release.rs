@@ -167,8 +167,8 @@ fn tell_changed(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
         tracing::warn!(
             from,
             to,
-            "the primary's members run several releases; an entry that these apply differently halts \
-             the stream"
+            "the primary's members run several releases; an entry that these apply differently is \
+             looked up at --primary-endpoints, or halts the stream"
         );
     } else {
         tracing::info!(from, to, "the primary's members run one release again");
@@ -180,7 +180,7 @@ fn warn_if_newer(version: Version) {
         tracing::warn!(
             %version,
             "this patch release is newer than the rules known here; an entry that it may apply \
-             differently halts the stream"
+             differently is looked up at --primary-endpoints, or halts the stream"
         );
     }
 }

@@ -85,8 +85,8 @@ impl Batch {
         recreated.chain(deleted).any(|key| self.scope.contains(key))
     }
 
-    /// The revision in which an aligned standby must get it, where that matters. For entries it does
-    /// if the last one created a key with a lease: locks go by create revisions.
+    /// The revision in which an aligned standby must get it, where that matters. For entries it
+    /// does if the last one created a key with a lease: locks go by create revisions.
     #[must_use]
     pub fn needs_revision(&self) -> Option<Revision> {
         let last = self.revision()?;

@@ -133,7 +133,8 @@ impl Planner {
         };
         // Also for a revision without a net effect.
         if let Some(end) = self.end.filter(|_| revision > last) {
-            // A standby that is ahead is past the needed revision, and stays ahead unless it merges.
+            // A standby that is ahead is past the needed revision, and stays ahead unless it
+            // merges.
             let is_needed = end == Revision(i64::MAX) && open.needs_revision().is_some();
             if last >= end || is_needed || open.hides_a_lifetime(change) {
                 return true;

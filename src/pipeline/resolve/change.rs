@@ -247,8 +247,8 @@ impl PrimaryState {
         }
     }
 
-    /// The fewest ranges that hold these keys, which are ascending, and no other live key. They keep
-    /// the request small that deletes many neighbours.
+    /// The fewest ranges that hold these keys, which are ascending, and no other live key. They
+    /// keep the request small that deletes many neighbours.
     pub fn ranges_of<'a>(&'a self, keys: impl Iterator<Item = &'a [u8]>) -> RangeSet {
         let single = |key| KeyRange::single(&Bytes::copy_from_slice(key));
         let (mut keys, mut ranges) = (keys.peekable(), RangeSet::default());

@@ -91,7 +91,7 @@ impl PrimaryState {
 ///
 /// # Errors
 /// What cannot be told, among it which of two ways the majority takes.
-fn decide_by_rules(
+pub(super) fn decide_by_rules(
     state: &PrimaryState,
     values: &Values,
     entry: &Entry,

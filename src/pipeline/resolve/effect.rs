@@ -54,17 +54,12 @@ impl Decision {
         }
     }
 
-    /// The change of keys, if it makes a revision.
-    pub(super) fn write(&self) -> Option<&Change> {
-        let Self::Effect(Effect::Write(write) | Effect::Revoke(_, Some(write))) = self else {
-            return None;
-        };
-        Some(write)
-    }
-
     /// The keys that are written or deleted.
     pub(super) fn touched(&self) -> Vec<KeyRange> {
-        self.write().map_or_else(Vec::new, |write| {
+        let Self::Effect(effect) = self else {
+            return Vec::new();
+        };
+        effect.write().map_or_else(Vec::new, |write| {
             let puts = write.puts.keys().map(KeyRange::single);
             puts.chain(write.deletes.iter().cloned()).collect()
         })
@@ -72,6 +67,14 @@ impl Decision {
 }
 
 impl Effect {
+    /// The change of keys, if it makes a revision.
+    pub(super) fn write(&self) -> Option<&Change> {
+        let (Self::Write(write) | Self::Revoke(_, Some(write))) = self else {
+            return None;
+        };
+        Some(write)
+    }
+
     /// Changes the state, and says what changed.
     pub(super) fn apply(self, state: &mut PrimaryState) -> (Outcome, Change) {
         match &self {
@@ -87,7 +90,7 @@ impl Effect {
             | Self::Auth(_)
             | Self::Alarm(_) => state.former.note_other(),
         }
-        if matches!(self, Self::Write(_) | Self::Revoke(_, Some(_))) {
+        if self.write().is_some() {
             state.position.revision.0 += 1;
         }
         let (mut outcome, mut change) = (Outcome::Effect, Change::default());

@@ -50,7 +50,8 @@ pub enum Problem {
     MembersDisagree(&'static str),
     /// An entry that releases apply differently which may have applied it.
     #[error(
-        "{}; `etcd-syncer resync` begins again with a snapshot of the primary",
+        "{}. With --primary-endpoints and a user that can read the keys, the primary is asked where its \
+         history can tell; else `etcd-syncer resync` begins again with a snapshot of the primary",
         releases_differ(*.one, *.other)
     )]
     ReleasesDiffer {

@@ -1,5 +1,5 @@
-//! The difference between a snapshot and the standby, in parts and in the order of keys. Pure over a
-//! [`PageSource`].
+//! The difference between a snapshot and the standby, in parts and in the order of keys. Pure over
+//! a [`PageSource`].
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};

@@ -4,8 +4,8 @@
 //! Replica --fence--> Promoting: grant leases --> attach keys --> open
 //! ```
 //!
-//! The first transaction marks the checkpoint as promoted, which fails the guard of every write that
-//! another process still has under way. Every further step is noted there, so an interrupted
+//! The first transaction marks the checkpoint as promoted, which fails the guard of every write
+//! that another process still has under way. Every further step is noted there, so an interrupted
 //! promotion goes on where it was.
 
 mod leases;

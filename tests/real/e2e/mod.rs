@@ -27,6 +27,7 @@ mod scope;
 mod secured;
 mod seed;
 mod switch;
+mod unknown_patch;
 mod upgrade;
 mod users;
 mod voter;

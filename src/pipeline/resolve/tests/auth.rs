@@ -784,7 +784,7 @@ fn no_password_is_ever_shown() {
     }));
     let shown = format!("{resolved:?} {:?}", f.state);
     assert!(
-        shown.contains("UserAdded") && !shown.contains("hunter2"),
+        shown.contains("Clear([secret])") && !shown.contains("hunter2"),
         "{shown}"
     );
 }

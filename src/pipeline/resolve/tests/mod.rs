@@ -3,6 +3,7 @@
 
 mod alarms;
 mod auth;
+mod doubt;
 mod exhaustive;
 mod fixture;
 mod full;

@@ -1,0 +1,55 @@
+//! Why a replica stopped following.
+
+use super::standby::Failure;
+use super::{commit, writer};
+use crate::etcd::ids::RaftIndex;
+use crate::exit::{Exit, Halt};
+use crate::pipeline;
+use crate::pipeline::resolve::UnknownVersion;
+
+#[derive(Debug, thiserror::Error)]
+pub enum End {
+    /// It was told to; nothing is in flight.
+    #[error("stopped")]
+    Stopped,
+    /// It was told to, and the standby did not answer about the batch in flight in time. The next
+    /// process settles it by the checkpoint.
+    #[error("stopped while the standby did not answer")]
+    StoppedInFlight,
+    /// There are no more entries, and all are written.
+    #[error("the input was closed")]
+    Closed,
+    #[error(transparent)]
+    Pipeline(#[from] pipeline::Error),
+    /// A member of the primary runs a release whose rules are not known.
+    #[error(transparent)]
+    Version(#[from] UnknownVersion),
+    #[error(transparent)]
+    Write(#[from] commit::Error),
+    /// A single entry does not fit into a request.
+    #[error("entry {index} does not fit into a request of the standby: {failure}")]
+    TooLarge {
+        index: RaftIndex,
+        /// What the standby said, and the limit that is enough.
+        failure: Failure,
+    },
+}
+
+impl End {
+    /// The halt that this end means; none for an end that was asked for.
+    #[must_use]
+    pub fn halt(&self) -> Option<Halt> {
+        let exit = match self {
+            Self::Stopped | Self::StoppedInFlight | Self::Closed => return None,
+            Self::Write(error) => error.exit(),
+            Self::Pipeline(_) | Self::Version(_) | Self::TooLarge { .. } => Exit::Halted,
+        };
+        Some(Halt::new(exit, self))
+    }
+}
+
+impl From<writer::Error> for End {
+    fn from(error: writer::Error) -> Self {
+        Self::Write(error.into())
+    }
+}

@@ -1,0 +1,51 @@
+//! A patch release that the rules do not know: the primary is asked where they allow two outcomes.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
+
+use crate::harness::{Cluster, Version, attach, wait_phase, wait_same_keys_and_values};
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Once one of two alarms is cleared, 3.5 takes writes again, and later releases do not.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_primary_tells_how_an_unknown_release_applied_an_entry() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let binaries = Version::V3_5.binaries()?.of_unknown_patch(folder.path())?;
+    let cluster = || Cluster::builder(Version::V3_5).no_fsync();
+    let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let mut client = primary.client().await?;
+    for (action, kind) in [
+        (AlarmAction::Activate, AlarmType::Nospace),
+        (AlarmAction::Activate, AlarmType::Corrupt),
+        (AlarmAction::Deactivate, AlarmType::Corrupt),
+    ] {
+        let mut options = AlarmOptions::new();
+        options.with_member(7);
+        client.alarm(action, kind, Some(options)).await?;
+    }
+    for (key, value) in [("a", "1"), ("a", "1"), ("b", "2"), ("a", "3")] {
+        client.put(key, value, None).await?;
+    }
+    client.delete("b", None).await?;
+    wait_phase(&mut syncer, "halted").await?;
+    let log = syncer.log()?;
+    ensure!(
+        log.contains("etcd 3.5.99 is newer") && log.contains("--primary-endpoints"),
+        "{log}"
+    );
+
+    syncer.kill()?;
+    syncer.add_arg(format!(
+        "--primary-endpoints={}",
+        primary.client_endpoints().join(",")
+    ));
+    syncer.respawn()?;
+    client.put("c", "4", None).await?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    let proven = |status: &serde_json::Value| status["proof"]["revision"] == 7;
+    syncer.wait_status("a proof", SOON, proven).await.map(drop)
+}
