@@ -36,9 +36,14 @@ pub fn cases<T>(all: &[T]) -> &[T] {
     if all_wanted() { all } else { &all[..1] }
 }
 
-/// Runs a test on some releases, and with `ETCD_SYNCER_TEST_RELEASES=all` on every one.
+/// Runs a test on some releases, and with `ETCD_SYNCER_TEST_RELEASES=all` on every one; with
+/// `=3.6` on that one.
 pub async fn on(some: &[Version], test: impl AsyncFn(Version) -> Result<()>) -> Result<()> {
-    let releases = if all_wanted() { &Version::ALL } else { some };
+    let named = std::env::var("ETCD_SYNCER_TEST_RELEASES").unwrap_or_default();
+    let mut one = Version::ALL.chunks(1).filter(|one| one[0].minor() == named);
+    let releases = one
+        .next()
+        .unwrap_or(if all_wanted() { &Version::ALL } else { some });
     for release in releases {
         let tested = Box::pin(test(*release)).await;
         tested.with_context(|| format!("etcd {release}"))?;

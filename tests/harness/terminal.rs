@@ -86,7 +86,11 @@ impl Terminal {
             .context("run script")?;
         // Open until the script ends: closing it would hang up the terminal.
         let mut keyboard = shell.stdin.take().context("a keyboard")?;
-        keyboard.write_all(typed.as_bytes()).await?;
+        match keyboard.write_all(typed.as_bytes()).await {
+            // A command that asks nothing may have ended already.
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
+            written => written?,
+        }
         let output = shell.wait_with_output().await?;
         let shown = String::from_utf8_lossy(&output.stdout).into_owned();
         ensure!(
