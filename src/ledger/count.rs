@@ -4,7 +4,6 @@
 use super::record::Error;
 use crate::etcd::wire::{Wire, WireFields};
 
-/// What one body has at most.
 #[derive(Clone, Copy)]
 struct Limits {
     /// Messages, texts and strings of bytes. A journal has one for each key of a lease that ends, a
@@ -19,7 +18,6 @@ const LIMITS: Limits = Limits {
     numbers: 32 << 20,
 };
 
-/// What a field is.
 #[derive(Clone, Copy)]
 enum Kind {
     /// Numbers one after the other.

@@ -11,7 +11,6 @@ use crate::pipeline::resolve::{Digest, KeyMeta};
 const KEYS_BYTES_MAX: usize = 256 << 20;
 const DIGEST_BYTES: usize = 16;
 
-/// The columns of `rows`.
 pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) -> ledgerpb::Keys {
     let mut keys = ledgerpb::Keys::default();
     let mut rests = Vec::new();
@@ -42,7 +41,6 @@ pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) ->
     keys
 }
 
-/// The rows of the columns.
 pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Error> {
     let count = keys.shared.len();
     let columns = [

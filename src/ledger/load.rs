@@ -16,27 +16,20 @@ use crate::pipeline::resolve::{Position, PrimaryState, Settings};
 /// Why a ledger cannot be used. The remedy is to install a snapshot of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damaged {
-    /// A record that counts is not there.
     #[error("the ledger's record {} is missing", String::from_utf8_lossy(.0))]
     Missing(Bytes),
-    /// A record is not what it should be.
     #[error("the ledger's record {}: {}", String::from_utf8_lossy(.0), .1)]
     Record(Bytes, Error),
 }
 
-/// A loaded ledger.
 #[derive(Debug)]
 pub struct Loaded {
     /// The primary state at the checkpoint.
     pub state: PrimaryState,
-    /// The ledger, to go on with.
     pub ledger: Ledger,
 }
 
 /// The ranges whose keys a journal deletes.
-///
-/// # Errors
-/// [`Damaged`] if the record under `key` is not this journal.
 pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, Damaged> {
     let body = record::open(Kind::Journal { number }, record);
     let part = body.and_then(|body| part::decode(&body));
@@ -101,9 +94,6 @@ impl Loader {
     }
 
     /// Applies the record that lies under `key`.
-    ///
-    /// # Errors
-    /// [`Damaged`] if it is not the next one, or not whole.
     pub fn read(&mut self, key: &Bytes, record: &[u8]) -> Result<(), Damaged> {
         let expected = self.next_key();
         if expected.as_ref() != Some(key) {
@@ -142,9 +132,6 @@ impl Loader {
     }
 
     /// The state, and the ledger to go on with.
-    ///
-    /// # Errors
-    /// [`Damaged::Missing`] if a record was not read.
     pub fn finish(mut self) -> Result<Loaded, Damaged> {
         if let Some(key) = self.next_key() {
             return Err(Damaged::Missing(key));

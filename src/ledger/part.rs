@@ -17,7 +17,6 @@ use crate::pipeline::resolve::{
     Role, User,
 };
 
-/// The body of a record.
 pub(super) fn encode(
     change: &Change,
     not_carried: Option<&BTreeSet<String>>,

@@ -11,7 +11,6 @@ use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, PrimaryState};
 
-/// Leases in one chunk.
 const CHUNK_LEASES_MAX: usize = 20_000;
 /// What a row takes beside its key.
 const ROW_BYTES: usize = 28;
@@ -44,7 +43,6 @@ enum Cursor {
     Leases(Option<LeaseId>),
     /// With this key or the first after it.
     Keys(Bytes),
-    /// There is none.
     End,
 }
 

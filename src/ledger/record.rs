@@ -23,7 +23,6 @@ const PACK_BYTES_MIN: usize = 256;
 /// No body is larger unpacked: a journal has at most what a request to the standby holds.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// What a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A piece of the base of this generation.
@@ -35,13 +34,10 @@ pub(super) enum Kind {
 /// Why bytes are not the record that they should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Shorter than a header, or the checksum differs.
     #[error("it is damaged")]
     Damaged,
-    /// Of another version of this program.
     #[error("it has format {0}, this version reads format {FORMAT} only")]
     Format(u8),
-    /// A whole record in the wrong place.
     #[error("it is another record")]
     Misplaced,
     /// The checksum holds, and yet the body means nothing.
@@ -49,7 +45,6 @@ pub enum Error {
     Malformed(&'static str),
 }
 
-/// The record of a body.
 pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
     let packed = (body.len() >= PACK_BYTES_MIN).then(|| lz4_flex::block::compress(body));
     let packed = packed.filter(|packed| packed.len() < body.len());

@@ -75,7 +75,6 @@ impl Record {
     }
 }
 
-/// The ledger of a stream.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     stream: String,
@@ -125,7 +124,6 @@ impl Ledger {
         }
     }
 
-    /// Which records count.
     #[must_use]
     pub fn place(&self) -> &Place {
         &self.place

@@ -39,7 +39,7 @@ impl Pipeline {
     pub(super) fn holds(&self) -> Option<Option<Duration>> {
         let open = self.planner.open();
         let (first, last) = open.first().zip(open.last())?;
-        // Somebody waits for the beginning of a freeze, and for its end.
+        // `switch` waits for the beginning of a freeze, and for its end.
         if self.writes_all || self.held().is_some() || last.frozen != self.frozen {
             return None;
         }

@@ -48,7 +48,6 @@ pub enum HistoryPolicy {
 /// What the caller is to do next.
 #[derive(Debug)]
 pub enum Polled {
-    /// Write this batch.
     Batch(Box<Batch>),
     /// Wait for entries, as what there is changes nothing that is worth a transaction, or a
     /// revision that the primary does not have. After this time, if there is one, call
@@ -60,7 +59,6 @@ pub enum Polled {
     /// Look for this write in the primary at the state's next revision, and call
     /// [`Resolver::answer`].
     Ask(Box<Change>),
-    /// Wait for entries.
     Idle,
 }
 
@@ -157,7 +155,6 @@ impl Pipeline {
         self.writes_all = true;
     }
 
-    /// The updates of the open batch.
     #[must_use]
     pub fn open(&self) -> &[Update] {
         self.planner.open()

@@ -40,7 +40,6 @@ impl Span {
     }
 }
 
-/// What a member answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub member: MemberId,
@@ -59,7 +58,6 @@ pub struct Seen {
     pub answers: Vec<Answer>,
 }
 
-/// A member that is to be asked what it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
     /// The entry since which that is not known.
@@ -70,7 +68,6 @@ pub struct Started {
     pub is_logged: bool,
 }
 
-/// By which rules an entry is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Judges {
     pub(super) span: Span,
@@ -81,7 +78,6 @@ pub(super) struct Judges {
 /// How the primary applies entries.
 #[derive(Clone, Debug)]
 pub enum Judge {
-    /// By these rules.
     Rules(Rules),
     /// As the releases do that its members ran at each entry.
     Seen(Seen),
@@ -89,9 +85,6 @@ pub enum Judge {
 
 impl Judge {
     /// The rules of the lowest release.
-    ///
-    /// # Errors
-    /// If they are not known.
     pub fn rules(&self) -> Result<Rules, UnknownVersion> {
         match self {
             Self::Rules(rules) => Ok(*rules),
@@ -106,7 +99,7 @@ impl Judges {
         let Span { lowest, highest } = self.span;
         let mut versions = vec![lowest, highest];
         if self.is_open {
-            // Older patch releases, too: somebody may go back to one. Or it is newer than any
+            // Older patch releases, too: an operator may go back to one. Or it is newer than any
             // known.
             versions.extend(known_releases());
             versions.push(BEYOND_KNOWN);
@@ -137,7 +130,7 @@ pub(super) const AHEAD_BYTES_MAX: usize = 4 << 20;
 const NEWEST: Version = LAST_KNOWN[LAST_KNOWN.len() - 1];
 const BEYOND_KNOWN: Version = Version::new(NEWEST.major, NEWEST.minor, NEWEST.patch + 1);
 
-/// What a member may run that has started: somebody may have gone back to an older release.
+/// What a member may run that has started: an operator may have gone back to an older release.
 const ANY: Span = Span {
     lowest: Version::new(LAST_KNOWN[0].major, LAST_KNOWN[0].minor, 0),
     highest: NEWEST,
@@ -256,7 +249,6 @@ impl Resolver {
     }
 }
 
-/// What is known so far.
 #[derive(Clone, Debug)]
 pub(super) struct Releases {
     /// What applied the first entries. Counts as long as no member is known.
@@ -316,7 +308,6 @@ impl Releases {
         }
     }
 
-    /// These are the primary's voters from now on.
     pub(super) fn set_voters(&mut self, voters: &[u64]) {
         self.voters = voters.iter().copied().map(MemberId).collect();
     }

@@ -10,7 +10,6 @@ use crate::etcd::range::KeyRange;
 /// Everything that we keep in a standby begins with this.
 pub const PREFIX: &str = "-etcd-syncer-meta-/";
 
-/// The reserved range.
 #[must_use]
 pub fn range() -> KeyRange {
     KeyRange::prefix(&Bytes::from_static(PREFIX.as_bytes()))
@@ -30,7 +29,6 @@ pub fn stream_of(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(rest.get(..end)?).ok()
 }
 
-/// The key of a stream's checkpoint.
 #[must_use]
 pub fn checkpoint_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/checkpoint").into()
@@ -73,13 +71,11 @@ pub fn ledger_base(stream: &str, generation: u64) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/base/{generation:016x}/").into())
 }
 
-/// The key of one chunk of a base.
 #[must_use]
 pub fn ledger_chunk(stream: &str, generation: u64, chunk: u32) -> Bytes {
     format!("{PREFIX}{stream}/ledger/base/{generation:016x}/{chunk:08x}").into()
 }
 
-/// The key of one journal.
 #[must_use]
 pub fn ledger_journal(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/journal/{number:016x}").into()

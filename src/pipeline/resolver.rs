@@ -18,21 +18,16 @@ use super::{Error, question};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex};
 
-/// A committed entry on its way to the standby.
 #[derive(Clone, Debug)]
 pub struct CommittedEntry {
-    /// The entry.
     pub entry: Committed,
     /// Voters and learners after it, if it changed them.
     pub members: Option<ConfState>,
 }
 
-/// How many entries of one kind were seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Tally {
-    /// Those that changed something.
     pub with_effect: u64,
-    /// Those that changed nothing.
     pub without_effect: u64,
 }
 

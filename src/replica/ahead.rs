@@ -11,9 +11,6 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
 
 /// The leases of a stream that goes on, with their TTLs in seconds.
-///
-/// # Errors
-/// If the standby refuses, or its ledger cannot be read.
 pub async fn leases_of<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -37,9 +34,6 @@ pub struct Shortfall {
 }
 
 /// Looks at what clients would lack now.
-///
-/// # Errors
-/// As [`leases_of`].
 pub async fn shortfall<S: Standby>(standby: &mut S, stream: &str) -> Result<Shortfall, Fatal> {
     let known = known(standby, stream, Wanted::Everything).await?;
     let locked_out = known.not_carried;

@@ -17,7 +17,6 @@ use crate::pipeline::Alignment;
 use crate::pipeline::plan::Batch;
 use crate::pipeline::resolve::{Change, Row};
 
-/// Which revisions a standby gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revisions {
     /// Those of the primary, if the standby began with them.
@@ -70,7 +69,7 @@ impl<S: Standby> Replica<S> {
             let (index, primary) = (self.checkpoint.index, self.checkpoint.revision);
             tracing::debug!(%index, %primary, standby = at, ahead, "the standby is ahead");
         }
-        // An installation puts it ahead, too. Whoever did it, merged revisions make up for that.
+        // An installation puts it ahead, too. Either way, merged revisions make up for that.
         self.others = (self.others + not_ours).min(ahead);
         if self.others > AHEAD_MAX {
             tracing::warn!(

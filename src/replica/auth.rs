@@ -26,14 +26,10 @@ use crate::etcd::backoff::Backoff;
 use crate::pipeline::plan::auth::{Access, AuthCall, Given, Shortfall, Store, Terms, reconcile};
 use crate::pipeline::resolve::{AuthState, DigestKey};
 
-/// What is shown of the standby's users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthView {
-    /// Whether the standby checks requests.
     pub enabled: bool,
-    /// How many users it has.
     pub users: usize,
-    /// How many roles it has.
     pub roles: usize,
     /// What it cannot be given.
     pub shortfall: Shortfall,
@@ -70,7 +66,6 @@ const REREAD_PERIOD: Duration = Duration::from_secs(300);
 /// How often to see whether a standby that took no hashes was upgraded.
 const RELEASE_PERIOD: Duration = Duration::from_secs(60);
 
-/// A change failed.
 struct Failed {
     failure: Failure,
     /// True if the standby answered nothing before either.
@@ -103,9 +98,6 @@ impl Reconciler {
     }
 
     /// Brings the standby to `wanted`; waits as long as waiting can help.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the standby refuses a change for good.
     ///
     /// # Cancel safety
     /// Dropped half-way it is unknown what was done; the next call finds out.
@@ -149,7 +141,7 @@ impl Reconciler {
         self.recheck_at
     }
 
-    /// Somebody else may have changed users or roles: reads them again the next time.
+    /// Another client may have changed users or roles: reads them again the next time.
     pub(super) fn read_again(&mut self) {
         self.recheck_at = self.recheck_at.map(|_| Instant::now());
     }

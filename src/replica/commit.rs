@@ -13,7 +13,6 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::ledger::{Ledger, Record};
 use crate::pipeline::plan::{Batch, Nested, Update, Write, enough_txn_ops, list_max, nest};
 
-/// Why something cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -34,7 +33,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// The code of a process that ends for it.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {

@@ -10,7 +10,6 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{KeyMeta, PrimaryState};
 use crate::pipeline::scope::Scope;
 
-/// A key that is not as it should be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// As the standby names it.
@@ -20,7 +19,6 @@ pub struct Difference {
     pub found: Found,
 }
 
-/// What the standby has under the name of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     Nothing,

@@ -29,10 +29,8 @@ use crate::pipeline::reserved;
 
 /// In seconds; etcd takes up to 285 years.
 const TTL: i64 = 1_000_000_000;
-/// Keys that are looked up at once.
 const KEYS_AT_ONCE: usize = 10_000;
 
-/// A deletion on its way.
 pub(super) struct Deleting<'a, S> {
     pub(super) writer: &'a mut Writer<S>,
     pub(super) options: &'a Options,

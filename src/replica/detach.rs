@@ -1,4 +1,4 @@
-//! Carries over the standby of an older version: its keys had leases that nobody renews any more.
+//! Carries over the standby of an older version: its keys had leases that are no longer renewed.
 //! IO.
 
 use std::collections::BTreeSet;

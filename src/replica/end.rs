@@ -26,7 +26,6 @@ pub enum End {
     Version(#[from] UnknownVersion),
     #[error(transparent)]
     Write(#[from] commit::Error),
-    /// A single entry does not fit into a request.
     #[error("entry {index} does not fit into a request of the standby: {failure}")]
     TooLarge {
         index: RaftIndex,

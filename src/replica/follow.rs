@@ -27,7 +27,6 @@ use crate::pipeline::plan::{Batch, Update};
 use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
 
-/// What a replica follows.
 #[derive(Debug)]
 pub struct Input<T = CommittedEntry> {
     /// Not bounded in number: entries count against the learner's limit in bytes until they are
@@ -35,12 +34,11 @@ pub struct Input<T = CommittedEntry> {
     pub entries: mpsc::UnboundedReceiver<Vec<T>>,
     /// What the standby holds.
     pub durable: watch::Sender<RaftIndex>,
-    /// The primary's client URLs, if they are known, for values that somebody else has changed.
+    /// The primary's client URLs, if they are known, for values that another client has changed.
     pub primary: Option<Members>,
-    /// How the primary applies entries.
     pub judge: watch::Receiver<Result<Judge, UnknownVersion>>,
-    /// Told while somebody waits for the standby to have all there is. Without it a second is the
-    /// longest that an entry waits for the next revision.
+    /// Notified while a leader or a command waits for the standby to have all there is. Without it
+    /// a second is the longest that an entry waits for the next revision.
     pub hurry: Option<Arc<Notify>>,
 }
 
@@ -50,7 +48,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a replica that writes nothing makes sure that the stream is still its own.
 const FENCE_PERIOD: Duration = Duration::from_secs(3);
 
-/// How long an entry waits for the next revision where nobody says that somebody needs it.
+/// How long an entry waits for the next revision without [`Input::hurry`].
 const HURRIED_AFTER: Duration = Duration::from_secs(1);
 
 /// What is due without an entry.
@@ -148,7 +146,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 let asking = Box::pin(self.ask_primary(input.primary.as_ref(), *write));
                 stop.run_until_cancelled(asking).await.ok_or(End::Stopped)
             }
-            // Whoever closed the input waits for the end, perhaps with a snapshot.
+            // The source that closed the input waits for the end, perhaps with a snapshot.
             Polled::Idle | Polled::Hold(_) if is_open && self.is_owing() => {
                 self.pay_some(stop).await
             }
@@ -204,7 +202,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Waits until there is something to do.
     async fn wait(
         &mut self,
         input: &mut Input<impl Feed>,
@@ -362,7 +359,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Somebody else may have moved the checkpoint while there was nothing to write.
+    /// Another process may have moved the checkpoint while there was nothing to write.
     async fn unless_taken_over(&mut self, stop: &CancellationToken) -> Result<(), End> {
         tokio::select! {
             checked = self.check_fence() => Ok(checked?),

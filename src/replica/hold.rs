@@ -2,8 +2,8 @@
 //! them. IO.
 //!
 //! A lease without keys, a compaction, a member's start or a login shows in no key, so the standby
-//! is as good as up to date without them. They are written with the next revision, or once somebody
-//! needs them there.
+//! is as good as up to date without them. They are written with the next revision, or once a
+//! command needs them there.
 
 use super::Replica;
 use super::standby::{Auth, Failure, Leases, Standby};

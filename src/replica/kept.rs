@@ -30,7 +30,7 @@ struct Book(BTreeMap<LeaseId, Renewed>);
 #[derive(Clone, Copy, Debug)]
 struct Renewed {
     ttl: Duration,
-    /// None if nobody knows when.
+    /// None if another process renewed it last.
     at: Option<Instant>,
 }
 
@@ -78,13 +78,12 @@ impl Kept {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many leases there are.
     #[must_use]
     pub fn count(&self) -> usize {
         self.book().0.len()
     }
 
-    /// Keeps leases that exist, and were renewed nobody knows when.
+    /// Keeps leases that exist, and were renewed at an unknown time.
     pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         let mut book = self.book();
         for (lease, ttl) in leases {
@@ -159,7 +158,7 @@ impl Kept {
         Ok(is_complete.then_some(there))
     }
 
-    /// Looks at leases that somebody else granted under the ids of the primary's. One without keys
+    /// Looks at leases that another client granted under the ids of the primary's. One without keys
     /// and with another TTL is that of an older version, and ended. One with keys is shared with
     /// clients of another stream, who chose the same id. Returns those that have ended.
     async fn judge<S: Leases>(
@@ -184,9 +183,6 @@ impl Kept {
     }
 
     /// Renews those that are due; how many are gone.
-    ///
-    /// # Errors
-    /// As the standby has it.
     pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<usize, Failure> {
         let now = Instant::now();
         let due = self.book().due(now);

@@ -2,12 +2,10 @@
 
 use super::view::BatchView;
 
-/// Histograms of batches.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// Seconds from sending a batch to knowing that it is in the standby.
     pub txn_seconds: prometheus::Histogram,
-    /// Operations in a batch.
     pub batch_ops: prometheus::Histogram,
 }
 
@@ -19,9 +17,6 @@ impl Metrics {
     }
 
     /// Creates and registers them.
-    ///
-    /// # Errors
-    /// If the names are taken.
     pub fn register(registry: &prometheus::Registry) -> prometheus::Result<Self> {
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
             let options = prometheus::HistogramOpts::new(name, help).buckets(buckets);

@@ -89,10 +89,8 @@ pub use signal::Signal;
 pub use view::{BatchView, Shown, View};
 pub use writer::{Error as WriteError, Writer, Written};
 
-/// How a standby is written.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Name of the stream.
     pub stream: String,
     pub scope: Arc<Scope>,
     pub history: HistoryPolicy,
@@ -104,7 +102,7 @@ pub struct Options {
     pub exact_replay_max: Duration,
     /// How often the standby's keys are compared with the ledger, if ever.
     pub check_every: Option<Duration>,
-    /// Whether a snapshot is waited for if somebody asked for that. A promotion takes the standby
+    /// Whether a snapshot is waited for after `resync`. A promotion takes the standby
     /// as it is.
     pub obeys_resync: bool,
     /// The name of our own user there, and how it gets in.
@@ -146,7 +144,6 @@ pub struct Replica<S> {
 }
 
 impl<S> Replica<S> {
-    /// What the standby holds.
     #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
@@ -175,18 +172,13 @@ impl<S> Replica<S> {
 }
 
 impl<S: Standby> Replica<S> {
-    /// Makes sure that nobody else has written the stream; waits while the standby does not answer.
-    ///
-    /// # Errors
-    /// If somebody has, or the standby refuses to be read.
+    /// Makes sure that no other process has written the stream; waits while the standby does not
+    /// answer.
     pub async fn check_fence(&mut self) -> Result<(), WriteError> {
         self.writer.check().await
     }
 
     /// Deletes everything in scope, to begin with the first entry of the primary's log.
-    ///
-    /// # Errors
-    /// If the standby cannot be written.
     ///
     /// # Cancel safety
     /// Not cancel safe.

@@ -76,7 +76,6 @@ impl History {
     }
 }
 
-/// What a member's figures say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Word {
     Same,
@@ -118,12 +117,11 @@ pub struct Agreement {
     pub revision: Revision,
 }
 
-/// What the primary's members said so far.
 #[derive(Clone, Debug, Default)]
 pub struct Proof {
     /// What each said last, how often in a row, and when.
     said: BTreeMap<MemberId, (Word, u32, Instant)>,
-    /// The highest index that a member named as committed; none while nobody answers.
+    /// The highest index that a member named as committed; none while no member answers.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
 }
@@ -145,7 +143,7 @@ impl Proof {
         let figures = readings.iter().map(|reading| reading.second);
         self.committed = figures.map(|f| f.committed.max(f.applied)).max();
         if readings.is_empty() {
-            // Whoever comes back may be another one.
+            // The cluster that comes back may be another one.
             self.last = None;
         }
         for reading in readings {

@@ -28,10 +28,7 @@ pub struct Known {
 /// Attempts at reading a ledger that changes meanwhile.
 const LOADS_MAX: usize = 5;
 
-/// The primary as a standby knew it at a checkpoint that nobody moves any more.
-///
-/// # Errors
-/// If the standby does not answer, or the ledger is damaged.
+/// The primary as a standby knew it at a checkpoint that no longer moves.
 pub async fn state_at<S: Standby>(
     standby: &mut S,
     stream: &str,

@@ -25,7 +25,6 @@ use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 
-/// An old primary on its way.
 #[derive(Debug)]
 pub struct Rejoining<S> {
     writer: Writer<S>,
@@ -43,9 +42,6 @@ const LEDGER_BYTES_MAX: usize = 512 << 10;
 
 impl<S: Standby> Rejoining<S> {
     /// Looks at what records of the stream it has. Writes nothing, so it may be frozen.
-    ///
-    /// # Errors
-    /// If it does not answer.
     pub async fn begin(
         mut standby: S,
         stream: &str,
@@ -70,9 +66,6 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Takes keys off their leases. Returns those that are gone.
-    ///
-    /// # Errors
-    /// If another process does the same, or it refuses.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, writer::Error> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
         let mut attaching = Attaching::new(keys);
@@ -83,9 +76,6 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Notes that it holds `state`, as a standby does; from then on it is one.
-    ///
-    /// # Errors
-    /// As [`Self::detach`].
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), writer::Error> {
         if !self.is_cleared {
             self.note(Vec::new()).await?;

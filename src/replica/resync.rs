@@ -8,24 +8,18 @@ use crate::pipeline::reserved;
 use crate::replica::if_unreadable;
 use crate::replica::standby::{Answer, Etcd, Failure, Guard, Standby, Transaction};
 
-/// Why it was not done.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The standby does not answer, or refuses.
     #[error("ask the standby: {0}")]
     Standby(#[from] Failure),
-    /// There is no such stream.
     #[error(
         "the standby has no checkpoint of stream {0:?}: there is nothing to be taken back; name the \
          stream with --stream"
     )]
     NoStream(String),
-    /// The checkpoint cannot be read.
     #[error("read the checkpoint of stream {stream:?}: {why}; {}", if_unreadable(.stream))]
     Unreadable {
-        /// The stream's name.
         stream: String,
-        /// Why not.
         why: checkpoint::Error,
     },
     /// A process writes faster than we ask.
@@ -52,9 +46,6 @@ pub async fn resync(mut standby: Etcd, stream: &str) -> Result<Checkpoint, Error
 }
 
 /// The same in a standby of any kind, perhaps by the replica that has the lock.
-///
-/// # Errors
-/// As [`resync`].
 pub async fn mark<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -64,10 +55,7 @@ pub async fn mark<S: Standby>(
 }
 
 /// Notes that the primary has another history than the standby, which is to stay as it is until
-/// somebody calls [`resync`].
-///
-/// # Errors
-/// As [`resync`].
+/// an operator calls [`resync`].
 pub async fn disown<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -78,9 +66,6 @@ pub async fn disown<S: Standby>(
 
 /// Ends a process that writes the stream without the lock, as release 61993ad and a replay do. A
 /// checkpoint that it moves all the time leaves no time to load what the standby holds.
-///
-/// # Errors
-/// As [`resync`].
 pub async fn supersede<S: Standby>(
     standby: &mut S,
     stream: &str,

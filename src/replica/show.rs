@@ -18,7 +18,6 @@ impl<S> Replica<S> {
         }
     }
 
-    /// Shows where the stream stands.
     pub(super) fn show(&self) {
         let state = self.pipeline.state();
         let mut parts = self.options.scope.parts();

@@ -28,9 +28,6 @@ impl Signal {
     }
 
     /// Raises it for the next few seconds.
-    ///
-    /// # Errors
-    /// As the standby has it.
     pub async fn raise(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
         let lease = self.lease(stream);
         match standby.grant(&[(lease, TTL)]).await.pop() {
@@ -39,14 +36,10 @@ impl Signal {
         }
     }
 
-    /// # Errors
-    /// As the standby has it.
     pub async fn is_raised(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         standby.is_granted(self.lease(stream)).await
     }
 
-    /// # Errors
-    /// As the standby has it.
     pub async fn lower(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
         standby.revoke(&[self.lease(stream)]).await
     }

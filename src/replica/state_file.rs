@@ -18,9 +18,6 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::PrimaryState;
 
 /// Writes the file, under another name until it is whole.
-///
-/// # Errors
-/// If the file cannot be written.
 pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
     let partial = path.with_extension("partial");
     let written = File::create(&partial)

@@ -35,7 +35,6 @@ pub(super) struct Doubts {
     backoff: Backoff,
 }
 
-/// What an answer of the primary tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Told {
     /// That lease is gone, or another one has its id.

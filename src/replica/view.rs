@@ -37,7 +37,6 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// Shows nothing any more.
     pub fn clear(&self) {
         self.follow.send_replace(View::default());
         self.history.send_replace(History::default());
@@ -60,7 +59,6 @@ pub struct View {
     /// The primary's revision and compact revision at the durable index.
     pub primary_revision: Revision,
     pub compact_revision: Revision,
-    /// The standby's revision.
     pub standby_revision: i64,
     /// Whether it is to be the primary's, too.
     pub is_aligned: bool,
@@ -90,11 +88,9 @@ pub struct View {
     pub largest_batch: BatchView,
     /// Entries on which members of the primary may have disagreed.
     pub disagreements: Vec<RaftIndex>,
-    /// Entries by kind.
     pub tallies: Vec<(&'static str, Tally)>,
 }
 
-/// Figures of a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchView {
     pub entries: usize,

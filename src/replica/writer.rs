@@ -30,21 +30,15 @@ use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 
-/// Why a batch cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Somebody else moved the checkpoint. Nothing of the batch was written.
+    /// Another process moved the checkpoint. Nothing of the batch was written.
     #[error(
         "another process writes this stream: the checkpoint {} is {found}; two processes must \
          not replicate one stream, stop one of them",
         .key.escape_ascii()
     )]
-    Fenced {
-        /// The checkpoint's key.
-        key: Bytes,
-        /// What is there.
-        found: String,
-    },
+    Fenced { key: Bytes, found: String },
     #[error("the standby was promoted, and this stream has ended: stop this process")]
     Promoted,
     #[error(
@@ -52,23 +46,16 @@ pub enum Error {
          start this process again, and it says what to do",
         .key.escape_ascii()
     )]
-    Emptied {
-        /// The checkpoint's key.
-        key: Bytes,
-    },
+    Emptied { key: Bytes },
     /// As before, and it was another replica of the stream.
     #[error("another replica has taken the stream over: the checkpoint is {found}")]
-    TakenOver {
-        /// What is there.
-        found: String,
-    },
+    TakenOver { found: String },
     /// The standby will never take it as it is. Nothing of the batch was written.
     #[error(transparent)]
     Refused(Failure),
 }
 
 impl Error {
-    /// The code of a process that ends for it.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -86,7 +73,6 @@ impl From<Error> for Fatal {
     }
 }
 
-/// A batch that the standby holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
     /// The standby's revision that holds it.
@@ -136,7 +122,6 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// The standby, for reads between batches.
     pub fn standby(&mut self) -> &mut S {
         &mut self.standby
     }
@@ -171,9 +156,6 @@ impl<S: Standby> Writer<S> {
 
     /// The same for several batches, each in a revision of its own. A chain that was applied in
     /// part is sent again whole.
-    ///
-    /// # Errors
-    /// As [`Writer::write`].
     pub async fn write_chain(&mut self, first: Link, links: Vec<Link>) -> Result<Written, Error> {
         let transaction = Transaction {
             guard: self.guard,
@@ -220,9 +202,6 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Makes sure that the stream is still ours, before something that no transaction can guard.
-    ///
-    /// # Errors
-    /// As [`Writer::write`].
     pub async fn check(&mut self) -> Result<(), Error> {
         self.settle(&[]).await?;
         self.recovered();
@@ -231,9 +210,6 @@ impl<S: Standby> Writer<S> {
 
     /// Raises the standby's revision to this one, as long as the stream is ours; waits as long as
     /// waiting can help. The revision then.
-    ///
-    /// # Errors
-    /// As [`Writer::write`].
     pub(super) async fn raise_revision(&mut self, stream: &str, to: i64) -> Result<i64, Error> {
         let padding = reserved::padding_key(stream);
         let record = self
@@ -246,7 +222,7 @@ impl<S: Standby> Writer<S> {
                     self.recovered();
                     return Ok(revision);
                 }
-                // Somebody else writes the stream.
+                // Another process writes the stream.
                 Ok(_) => self.check().await?,
                 Err(failure) => self.bear(failure).await?,
             }
@@ -254,9 +230,6 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads one value, waiting as long as waiting can help.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the standby refuses to be read.
     pub async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Error> {
         loop {
             match self.standby.read(key).await {
@@ -267,9 +240,6 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads the value of a key of any size, as [`Writer::read`].
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the standby refuses to be read.
     pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         let range = KeyRange::single(key);
         loop {
@@ -282,9 +252,6 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads keys with their revisions, as [`Writer::read`].
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the standby refuses to be read.
     pub(super) async fn revisions(
         &mut self,
         range: &KeyRange,
@@ -299,9 +266,6 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads the next page, as [`Writer::read`].
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the standby refuses to be read.
     pub(super) async fn page(&mut self, pages: &mut Pages) -> Result<Vec<KeyValue>, Error> {
         loop {
             match pages.next(&mut self.standby).await {
@@ -350,7 +314,7 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// Somebody else wrote what is stored.
+    /// Another process wrote the stored record.
     fn moved(&self, stored: &Stored) -> Error {
         match Checkpoint::decode(&stored.value) {
             Ok(record) => {
@@ -402,7 +366,6 @@ impl<S: Standby> Writer<S> {
     }
 }
 
-/// What is done with a lease of the stream's own.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LeaseCall {
     /// With this TTL in seconds.
@@ -413,9 +376,6 @@ pub(super) enum LeaseCall {
 impl<S: Standby + Leases> Writer<S> {
     /// Calls until it is done, as long as the stream is ours; waits as long as waiting can help. No
     /// guard goes with it, so a late copy must do no harm.
-    ///
-    /// # Errors
-    /// As [`Writer::write`].
     pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), Error> {
         loop {
             self.settle(&[]).await?;

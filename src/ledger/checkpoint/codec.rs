@@ -21,7 +21,6 @@ const INSTALLING_BY_LEDGER: u32 = 2;
 const INSTALLING_BY_CONTENT: u32 = 3;
 const INSTALLING_BY_REVISIONS: u32 = 4;
 
-/// Why a record cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the checkpoint does not decode; it was damaged or written by something else")]
@@ -81,7 +80,6 @@ impl StreamRecord {
 }
 
 impl Checkpoint {
-    /// The record as it is stored.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(None)

@@ -22,7 +22,6 @@ pub struct Place {
 }
 
 impl Place {
-    /// Of an empty ledger.
     #[must_use]
     pub fn empty(digest_key: [u8; 32]) -> Self {
         Self {

@@ -10,7 +10,6 @@ use crate::etcd::pb::checkpointpb;
 
 const SEPARATE_FORMAT: u32 = 1;
 
-/// A promotion, and how far it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promotion {
     /// As it was when the standby was fenced, but for `writer` and `batch`.
@@ -33,10 +32,9 @@ pub struct Promotion {
     pub rewritten_keys: u64,
 }
 
-/// What is done of a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// Nobody else writes any more.
+    /// No process of the stream writes any more.
     Fenced,
     /// Every lease of the primary exists, with its own TTL.
     Granted,
@@ -54,13 +52,11 @@ const STEPS: [(u32, Step); 4] = [
 ];
 
 impl Promotion {
-    /// True once clients may use the standby.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.step == Step::Open
     }
 
-    /// The record as it is stored.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let step = STEPS.iter().find(|(_, step)| *step == self.step);

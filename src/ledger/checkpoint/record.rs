@@ -10,17 +10,14 @@ use crate::pipeline::Span;
 use crate::pipeline::plan::{Origin, Update};
 use crate::pipeline::scope::Prefixes;
 
-/// What a standby says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     pub source: Source,
-    /// The cluster that is replicated.
     pub primary: ClusterId,
     /// Our member in it.
     pub member: MemberId,
     /// The standby holds the effects of exactly the entries up to here; 0 before the first.
     pub index: RaftIndex,
-    /// Term of the entry there.
     pub term: Term,
     /// Of the same one; none if only a snapshot of it was seen.
     pub fingerprint: Option<Fingerprint>,
@@ -32,7 +29,6 @@ pub struct Checkpoint {
     pub revision: Revision,
     /// The primary's compact revision there, -1 before the first compaction.
     pub compact_revision: Revision,
-    /// What is going on.
     pub phase: Phase,
     /// The process that wrote this record, drawn at random when it started.
     pub writer: u64,
@@ -71,7 +67,6 @@ pub struct Checkpoint {
     pub meant_for: Option<i64>,
 }
 
-/// What a stream is doing with its standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Following the log: the standby is consistent at the checkpoint's index.
@@ -81,7 +76,6 @@ pub enum Phase {
     Installing {
         /// The snapshot's index; 0 if none is known yet.
         index: RaftIndex,
-        /// Term of the entry there.
         term: Term,
         /// What to compare the snapshot with.
         basis: Basis,
@@ -113,7 +107,7 @@ pub enum Basis {
 const OF_ANOTHER_HISTORY: MemberId = MemberId(u64::MAX);
 
 impl Checkpoint {
-    /// Of a standby that holds nothing of the primary yet, and that nobody has written to. The
+    /// Of a standby that holds nothing of the primary yet, and that was never written. The
     /// ledger is empty, and its digests are made with `digest_key`.
     #[must_use]
     pub fn beginning(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
@@ -185,14 +179,13 @@ impl Checkpoint {
         self.phase = Phase::Installing { index, term, basis };
     }
 
-    /// The primary has these members from now on.
     pub fn set_members(&mut self, members: &ConfState) {
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
         self.voters = ids(&members.voters);
         self.learners = ids(&members.learners);
     }
 
-    /// Notes that the primary has another history than the standby: whatever process comes next,
+    /// Notes that the primary has another history than the standby: the next process,
     /// and as whichever member, does not go on by itself.
     pub fn disown(&mut self) {
         self.member = OF_ANOTHER_HISTORY;

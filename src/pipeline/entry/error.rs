@@ -8,13 +8,10 @@ use crate::etcd::ids::RaftIndex;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("decode entry {index}: {problem}")]
 pub struct Error {
-    /// The entry.
     pub index: RaftIndex,
-    /// What is wrong with it.
     pub problem: Problem,
 }
 
-/// Why an entry is not understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// The raft entry type is neither normal nor conf change.
@@ -22,12 +19,7 @@ pub enum Problem {
         "entry type {kind} ({name}) is not known; \
          check whether this version of etcd-syncer supports the primary's release"
     )]
-    EntryType {
-        /// The type as logged.
-        kind: u32,
-        /// What raft calls it.
-        name: &'static str,
-    },
+    EntryType { kind: u32, name: &'static str },
     /// A field that this version does not know, a field of another form, or broken bytes.
     #[error(
         "{finding}; check whether this version of etcd-syncer supports the primary's release, \
@@ -43,38 +35,28 @@ pub enum Problem {
          repeated or written in a way that etcd does not use; inspect the entry with etcd-dump-logs"
     )]
     NotCanonical {
-        /// The message.
         message: &'static str,
         /// Length in the log.
         given_bytes: usize,
         /// Length as etcd would write it.
         encoded_bytes: usize,
     },
-    /// A v3 request without any request in it.
     #[error(
         "the entry holds no request that is known; \
          check whether this version of etcd-syncer supports the primary's release"
     )]
     NoRequest,
-    /// A v3 request with more than one request in it.
     #[error(
         "the entry holds several requests ({}), which no etcd release proposes; \
          inspect it with etcd-dump-logs",
         kinds.join(", ")
     )]
-    SeveralRequests {
-        /// Their kinds.
-        kinds: Vec<&'static str>,
-    },
-    /// A v3 request without an id.
+    SeveralRequests { kinds: Vec<&'static str> },
     #[error(
         "the {kind} request has no id, on which every etcd release crashes; \
          inspect the entry with etcd-dump-logs"
     )]
-    NoId {
-        /// The kind of the request.
-        kind: &'static str,
-    },
+    NoId { kind: &'static str },
     /// A membership change of a kind that etcd does not have.
     #[error(
         "conf change type {0} is not known; \

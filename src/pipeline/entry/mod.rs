@@ -27,7 +27,6 @@ pub struct Committed {
     pub term: Term,
     /// The entry type as logged: 0 normal, 1 conf change, anything else is refused by the decoder.
     pub kind: u32,
-    /// The payload.
     pub data: Bytes,
 }
 

@@ -4,18 +4,13 @@ use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::LeftOut;
 
-/// One decoded entry of the primary's log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its place in the log.
     pub index: RaftIndex,
-    /// The term of the leader that wrote it.
     pub term: Term,
     /// On whose behalf it was proposed; all empty when the entry carries no request.
     pub header: Header,
-    /// What it asks for.
     pub op: Op,
-    /// What its bytes hold beside that.
     pub left_out: LeftOut,
 }
 
@@ -30,7 +25,6 @@ pub struct Header {
     pub auth_revision: u64,
 }
 
-/// Everything that a committed entry can ask for.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(
     missing_docs,

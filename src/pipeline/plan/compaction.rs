@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 
 use crate::etcd::ids::Revision;
 
-/// Whether the standby's history is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionPolicy {
     /// When the primary's is, as far.

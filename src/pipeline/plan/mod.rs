@@ -56,17 +56,12 @@ pub enum History {
     enough_txn_ops(*ops)
 )]
 pub struct TooLarge {
-    /// The entry.
     pub index: RaftIndex,
-    /// The operations it needs.
     pub ops: usize,
-    /// How many fit.
     pub capacity: usize,
-    /// The standby's limit.
     pub txn_ops_max: usize,
 }
 
-/// Collects entries into one batch at a time.
 #[derive(Debug)]
 pub struct Planner {
     limits: Limits,
@@ -79,7 +74,6 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// A planner without a batch.
     #[must_use]
     pub fn new(limits: Limits, scope: Arc<Scope>) -> Self {
         let capacity = capacity(list_max(limits.txn_ops_max));

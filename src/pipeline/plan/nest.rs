@@ -11,7 +11,6 @@
 /// A list of operations with transactions nested in it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Nested<T> {
-    /// One operation.
     Op(T),
     /// A transaction without a condition, which does all of these.
     Txn(Vec<Nested<T>>),

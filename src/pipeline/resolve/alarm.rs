@@ -17,16 +17,12 @@ use crate::pipeline::freeze;
 /// What an entry did to an alarm. Alarms are not replayed, they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AlarmChange {
-    /// It is raised now.
     Raised {
-        /// The member that it was raised for.
         member: MemberId,
         /// 1 no space, 2 corrupt; etcd stores other numbers, too.
         kind: i32,
     },
-    /// It is not raised any more.
     Cleared {
-        /// The member that it was raised for.
         member: MemberId,
         /// 1 no space, 2 corrupt; etcd stores other numbers, too.
         kind: i32,
@@ -44,7 +40,6 @@ pub(super) struct Layers {
     pub(super) corrupt: bool,
 }
 
-/// The raised alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarms {
     raised: BTreeSet<(MemberId, i32)>,
@@ -67,7 +62,6 @@ pub struct AlarmParts {
     pub restarts_seen: bool,
 }
 
-/// The layers that members may have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidates {
     /// The first is the reference, if one can be told.
@@ -124,7 +118,6 @@ impl Alarms {
         freeze::is_member(member) && is_raised(NO_SPACE) && is_raised(CORRUPT)
     }
 
-    /// Alarms as [`Alarms::parts`] told them.
     #[must_use]
     pub fn of_parts(parts: AlarmParts) -> Self {
         let online = parts.online.map(|[auth, capped, corrupt]| Layers {
@@ -139,7 +132,6 @@ impl Alarms {
         }
     }
 
-    /// All that there is to store.
     #[must_use]
     pub fn parts(&self) -> AlarmParts {
         let layers = |online: Layers| [online.auth, online.capped, online.corrupt];
@@ -209,9 +201,6 @@ impl Alarms {
 
     /// What a request does to the set, or why nothing.
     ///
-    /// # Errors
-    /// [`Problem::Poison`] if members crash on it.
-    ///
     /// # Source
     /// etcd `server/etcdserver/apply.go`, `Alarm`, 3.4 and 3.5; `apply/uber_applier.go`, 3.6 on.
     pub(super) fn decide(
@@ -243,7 +232,6 @@ impl Alarms {
         }
     }
 
-    /// Makes the set as it is after a request.
     pub(super) fn apply(&mut self, change: AlarmChange) {
         let (AlarmChange::Raised { kind, .. } | AlarmChange::Cleared { kind, .. }) = change;
         let was_raised = self.is_raised(kind);

@@ -26,7 +26,6 @@ pub(super) enum Class<'a> {
 }
 
 impl<'a> Class<'a> {
-    /// The class of `op`.
     pub(super) fn of(op: &'a Op) -> Self {
         if op.started_member().is_some() {
             return Self::MemberStarted;

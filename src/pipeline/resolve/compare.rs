@@ -15,18 +15,13 @@ use crate::etcd::range::KeyRange;
 /// What is known of a compare, or of several together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It holds.
     Holds,
-    /// It does not.
     Fails,
     /// That depends on the values of these keys.
     Needs(BTreeSet<Bytes>),
 }
 
 /// Decides all `compares` together; all must hold, none at all hold.
-///
-/// # Errors
-/// [`Problem::StandbyDiffers`] if a fetched value is not the primary's.
 ///
 /// # Source
 /// etcd `server/etcdserver/apply.go`, `applyCompare` and `compareKV`, 3.4 to 3.7.

@@ -24,9 +24,6 @@ pub(super) struct Decided {
 }
 
 /// Decides an entry as all releases do that may have applied it.
-///
-/// # Errors
-/// As [`decide_by_rules`], and if two releases differ.
 pub(super) fn decide(
     state: &mut PrimaryState,
     values: &Values,
@@ -77,7 +74,7 @@ fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
 }
 
 impl PrimaryState {
-    /// True if the entry changes users, and members may have let anybody do that: up to 3.5 an
+    /// True if the entry changes users, and members may have let any user do that: up to 3.5 an
     /// alarm takes their checks away.
     pub(in crate::pipeline) fn is_unchecked(&self, entry: &Entry) -> bool {
         let candidates = self.alarms.candidates(&self.settings.rules);
@@ -88,9 +85,6 @@ impl PrimaryState {
 }
 
 /// Decides an entry by the rules in the settings.
-///
-/// # Errors
-/// What cannot be told, among it which of two ways the majority takes.
 pub(super) fn decide_by_rules(
     state: &PrimaryState,
     values: &Values,

@@ -22,7 +22,6 @@ impl Digest {
         bytes
     }
 
-    /// The digest that [`Digest::to_bytes`] wrote.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         Self::of_number(u128::from_be_bytes(bytes))
@@ -41,7 +40,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Makes digests that nobody can make collide without knowing the secret.
+/// Makes digests that cannot be made to collide without knowing the secret.
 #[derive(Clone)]
 pub struct DigestKey {
     random: [u8; 32],
@@ -49,8 +48,8 @@ pub struct DigestKey {
 }
 
 impl DigestKey {
-    /// A key from random bytes. Digests are comparable only under the same bytes, so whoever stores
-    /// digests stores these beside them.
+    /// A key from random bytes. Digests are comparable only under the same bytes, so the ledger,
+    /// which stores digests, has these too.
     #[must_use]
     pub fn new(random: &[u8; 32]) -> Self {
         let mut secret = [0; SECRET_BYTES];
@@ -69,7 +68,6 @@ impl DigestKey {
         &self.random
     }
 
-    /// The digest of `value`.
     #[must_use]
     pub fn digest(&self, value: &[u8]) -> Digest {
         Digest::of_number(xxh3_128_with_secret(value, &self.secret))

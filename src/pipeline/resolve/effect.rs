@@ -13,23 +13,23 @@ use super::state::PrimaryState;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 
-/// The decision about one entry.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "one for each entry, and none is kept"
+)]
 pub(super) enum Decision {
     /// It does nothing, for this reason.
     Nothing(&'static str),
-    /// It does this.
     Effect(Effect),
     /// That depends on the values of these keys.
     Needs(BTreeSet<Bytes>),
 }
 
-/// What an entry does.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Effect {
     /// Writes keys, as one revision.
     Write(Change),
-    /// Moves the compact revision.
     Compact(Revision),
     /// Makes a lease with a TTL in seconds.
     Grant(LeaseId, i64),
@@ -37,9 +37,7 @@ pub(super) enum Effect {
     Revoke(LeaseId, Option<Change>),
     /// Notes what is left of leases in seconds, which nothing but a new leader of the primary uses.
     Remaining(Vec<(LeaseId, i64)>),
-    /// Changes users or roles.
     Auth(AuthChange),
-    /// Raises or clears an alarm.
     Alarm(AlarmChange),
     /// Says that a member started, which matters for alarms only.
     MemberStarted,

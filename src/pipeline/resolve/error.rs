@@ -11,11 +11,8 @@ use crate::etcd::version::Version;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("resolve entry {index} ({kind}): {problem}")]
 pub struct Error {
-    /// The entry.
     pub index: RaftIndex,
-    /// Its kind.
     pub kind: &'static str,
-    /// What is not certain.
     pub problem: Problem,
 }
 
@@ -27,15 +24,10 @@ impl Error {
     }
 }
 
-/// Why an effect is not certain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// Entries must come one after the other.
     #[error("entry {expected} comes next; start the stream again from its checkpoint")]
-    OutOfOrder {
-        /// The index that comes after the state's.
-        expected: RaftIndex,
-    },
+    OutOfOrder { expected: RaftIndex },
     /// An entry on which the primary's own members crash.
     #[error(
         "{0}: the primary's members crash on this entry; \
@@ -54,12 +46,7 @@ pub enum Problem {
          history can tell; else `etcd-syncer resync` begins again with a snapshot of the primary",
         releases_differ(*.one, *.other)
     )]
-    ReleasesDiffer {
-        /// One of them.
-        one: Version,
-        /// Another.
-        other: Version,
-    },
+    ReleasesDiffer { one: Version, other: Version },
     /// An entry whose effect depends on something that is not in the log.
     #[error("{0}; install a snapshot taken after the entry")]
     Undecided(&'static str),
@@ -70,11 +57,8 @@ pub enum Problem {
          restart the primary's members one by one, check these keys, then install a snapshot"
     )]
     CompactionLosesKeys {
-        /// The revision compacted at.
         revision: Revision,
-        /// How many keys it deleted and put again.
         keys: usize,
-        /// The first of them.
         first: ShownKey,
     },
     /// A fetched value is not the one that the primary holds.
@@ -82,11 +66,7 @@ pub enum Problem {
         "the standby's value of {key} is not the primary's: something else writes to the standby; \
          stop it, run a check, then install a snapshot"
     )]
-    StandbyDiffers {
-        /// The key.
-        key: ShownKey,
-    },
-    /// A number of the state is at its end.
+    StandbyDiffers { key: ShownKey },
     #[error("{0} cannot grow any more; install a snapshot of the primary")]
     Overflow(&'static str),
 }

@@ -32,9 +32,7 @@ macro_rules! pass {
 pub(super) struct Guard<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
-    /// The layers that are in place.
     pub(super) layers: Layers,
-    /// Which member applies the entry.
     pub(super) view: View,
     /// What the requester's record says about role root, if members see an older one.
     pub(super) root: Option<bool>,
@@ -42,9 +40,6 @@ pub(super) struct Guard<'a> {
 
 impl Guard<'_> {
     /// Whether a request with these credentials gets through to the keyspace or the auth store.
-    ///
-    /// # Errors
-    /// That this cannot be told.
     pub(super) fn check(&self, request: Class<'_>, header: &Header) -> Checked {
         let access = Access {
             auth: &self.state.auth,
@@ -121,7 +116,7 @@ impl Guard<'_> {
         Ok(Ok(()))
     }
 
-    /// Whoever attaches a key to a lease, or revokes it, must be able to write all its keys.
+    /// A user that attaches a key to a lease, or revokes it, must be able to write all its keys.
     fn permit_lease(&self, access: Access<'_>, lease: LeaseId) -> Checked {
         let Some(lease) = self.state.lease(lease) else {
             return Ok(Ok(()));

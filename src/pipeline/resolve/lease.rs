@@ -26,12 +26,10 @@ pub(super) fn grant_refusal(
         .map(|_| "lease exists already")
 }
 
-/// The TTL that a granted lease gets.
 pub(super) fn granted_ttl(state: &PrimaryState, request: &LeaseGrantRequest) -> i64 {
     request.ttl.max(state.settings.lease_ttl_min)
 }
 
-/// Why a revoke is refused.
 pub(super) fn revoke_refusal(
     state: &PrimaryState,
     request: &LeaseRevokeRequest,

@@ -61,7 +61,6 @@ use crate::pipeline::entry::Entry;
 use decide::decide;
 use effect::Decision;
 
-/// What came of an entry.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(
     clippy::large_enum_variant,
@@ -86,9 +85,6 @@ impl PrimaryState {
     }
 
     /// Takes in the entry after the last one, with values that it was found to need.
-    ///
-    /// # Errors
-    /// As [`PrimaryState::resolve`], and if a value is not the one that the primary holds.
     pub fn resolve_with(&mut self, entry: &Entry, values: &Values) -> Result<Resolution, Error> {
         let failed = |problem| Error {
             index: entry.index,

@@ -23,13 +23,11 @@ pub struct Resolved {
 /// An entry that not all members of the primary applied alike, though they agree on what it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
-    /// Why.
     pub cause: Cause,
     /// The keys on which members may differ since, ascending in each view of the entry.
     pub keys: Vec<KeyRange>,
 }
 
-/// Why members disagree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// Only the member that proposed a Txn looks at the Ranges at its top level.
@@ -40,7 +38,6 @@ pub enum Cause {
     FormerRecord,
 }
 
-/// Whether an entry took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It changed keys, leases, users, roles, alarms, the revision or the compact revision. A Txn

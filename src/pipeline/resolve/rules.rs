@@ -37,7 +37,6 @@ pub(in crate::pipeline) fn known_releases() -> impl Iterator<Item = Version> {
     })
 }
 
-/// A release whose rules are not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownVersion {
     /// Too old, or too new.
@@ -46,7 +45,6 @@ pub enum UnknownVersion {
          use a version of etcd-syncer that supports it"
     )]
     Release(Version),
-    /// Not a release.
     #[error(
         "a member runs a preview of etcd {0}, and how previews apply entries is not known; \
          run a release there"
@@ -70,7 +68,7 @@ pub struct Rules {
     /// A put inside a Txn needs the rights of a put outside: to the other keys of its lease, and to
     /// read the key for `prev_kv`.
     pub txn_puts_checked_fully: bool,
-    /// Whoever has role root needs no right to the keys of a lease, and no current auth revision.
+    /// A user with role root needs no right to the keys of a lease, and no current auth revision.
     pub admin_skips_lease_keys: bool,
     /// A permission must have a key and must not be for an inverted range.
     pub permission_ranges_validated: bool,
@@ -110,9 +108,6 @@ pub struct Rules {
 
 impl Rules {
     /// The rules of a release.
-    ///
-    /// # Errors
-    /// [`UnknownVersion`] for anything but releases of 3.4 to 3.7.
     pub fn of(version: Version) -> Result<Self, UnknownVersion> {
         if version.major != 3 || !(4..=7).contains(&version.minor) {
             return Err(UnknownVersion::Release(version));

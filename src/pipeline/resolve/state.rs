@@ -16,26 +16,19 @@ use crate::etcd::version::Version;
 /// The smallest lease TTL in seconds that members with etcd's default timeouts grant.
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;
 
-/// What the state takes as given.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Makes the digests that stand in for values.
     pub digest_key: DigestKey,
     /// The primary's smallest lease TTL in seconds, to which it raises smaller ones. It follows
     /// from the members' election timeout and is 2 with etcd's defaults.
     pub lease_ttl_min: i64,
-    /// How the primary's release applies entries.
     pub rules: Rules,
-    /// How many voting members the primary has.
     pub voters: usize,
 }
 
-/// What is known of one live key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyMeta {
-    /// The revision that created it.
     pub created: Revision,
-    /// The revision that last wrote it.
     pub modified: Revision,
     /// How often it was written since it was created, from 1.
     pub version: i64,
@@ -45,7 +38,6 @@ pub struct KeyMeta {
     pub digest: Digest,
 }
 
-/// A live lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,
@@ -77,7 +69,6 @@ impl Lease {
 pub struct Position {
     /// The last entry whose effect is in the state, 0 for none.
     pub index: RaftIndex,
-    /// Revision of the keyspace.
     pub revision: Revision,
     /// Compact revision, -1 before the first compaction.
     pub compact_revision: Revision,
@@ -215,9 +206,6 @@ impl PrimaryState {
 
     /// Applies the following entries as the first of these releases does, if all others do the
     /// same.
-    ///
-    /// # Errors
-    /// If the rules of one are not known.
     pub fn set_releases(&mut self, releases: &[Version]) -> Result<(), UnknownVersion> {
         let Some((first, others)) = releases.split_first() else {
             return Ok(());
@@ -240,31 +228,26 @@ impl PrimaryState {
         self.settings.voters = voters;
     }
 
-    /// Where the state stands.
     #[must_use]
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// What the state takes as given.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// What makes the digests in [`KeyMeta`].
     #[must_use]
     pub fn digest_key(&self) -> &DigestKey {
         &self.settings.digest_key
     }
 
-    /// Users and roles.
     #[must_use]
     pub fn auth(&self) -> &AuthState {
         &self.auth
     }
 
-    /// The raised alarms.
     #[must_use]
     pub fn alarms(&self) -> &Alarms {
         &self.alarms
@@ -288,7 +271,6 @@ impl PrimaryState {
             .map(|(key, meta)| (key.as_ref(), meta))
     }
 
-    /// The lease, if it exists.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<&Lease> {
         self.leases.get(&id)
@@ -321,7 +303,6 @@ impl PrimaryState {
         Some((keys.len(), Bytes::copy_from_slice(first)))
     }
 
-    /// True if some key lies in `range`.
     pub(super) fn holds_any(&self, range: &KeyRange) -> bool {
         self.keys_in(range).next().is_some()
     }

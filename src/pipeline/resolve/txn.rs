@@ -48,9 +48,6 @@ pub(super) enum Planned<'a> {
 }
 
 /// Decides every compare of a Txn against the state before the entry, and so what runs.
-///
-/// # Errors
-/// [`Problem::Poison`] for a request that is none, [`Problem::StandbyDiffers`] for a wrong value.
 pub(super) fn plan<'a>(
     state: &PrimaryState,
     values: &Values,
@@ -134,9 +131,6 @@ impl Plan<'_> {
     }
 
     /// What the Txn writes when it is not refused; None if nothing.
-    ///
-    /// # Errors
-    /// [`Problem::Poison`] if members crash on it.
     pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, Problem> {
         let mut writer = Writer::new(state)?;
         for step in &self.steps {

@@ -33,9 +33,6 @@ struct Written {
 
 impl<'a> Writer<'a> {
     /// Starts the writes of an entry.
-    ///
-    /// # Errors
-    /// [`Problem::Overflow`] if there is no further revision.
     pub(super) fn new(state: &'a PrimaryState) -> Result<Self, Problem> {
         let next = state.position.revision.0.checked_add(1);
         Ok(Self {
@@ -47,9 +44,6 @@ impl<'a> Writer<'a> {
     }
 
     /// Puts a key.
-    ///
-    /// # Errors
-    /// [`Problem::Poison`] if something is to be kept of a key that is not there any more.
     pub(super) fn put(&mut self, request: &PutRequest) -> Result<(), Problem> {
         let key = &request.key;
         let earlier = self.written.get(key);
@@ -90,7 +84,6 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Deletes a range.
     pub(super) fn delete(&mut self, range: KeyRange) {
         self.deleted.insert(range);
     }

@@ -20,13 +20,11 @@ use crate::replica::standby::{Failure, KeyValue, Pages, Standby};
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// Why a ledger could not be loaded.
 enum LoadError {
     Standby(Failure),
     Damaged(Damaged),
 }
 
-/// What is read of a ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     Everything,
@@ -34,10 +32,7 @@ pub enum Wanted {
     Leases,
 }
 
-/// The primary state at a checkpoint that nobody moves any more.
-///
-/// # Errors
-/// If the standby does not answer, or the ledger is damaged.
+/// The primary state at a checkpoint that no longer moves.
 pub(in crate::replica) async fn ledger_of<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -52,9 +47,6 @@ pub(in crate::replica) async fn ledger_of<S: Standby>(
 }
 
 /// What the standby holds of the primary; none if told to stop. Waits while it does not answer.
-///
-/// # Errors
-/// If the standby refuses to be read.
 pub(super) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -123,9 +115,6 @@ async fn load_held<S: Standby>(
 }
 
 /// What the standby holds once a deletion is done that was under way when it was loaded.
-///
-/// # Errors
-/// If the standby refuses to be read.
 pub(super) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,

@@ -59,9 +59,6 @@ pub struct Found<S> {
 impl<S: Standby> Found<S> {
     /// Asks the standby whether it may be written, and loads what it holds. Waits while it does not
     /// answer, `show` hears for what; none if told to stop.
-    ///
-    /// # Errors
-    /// If the standby is not for this stream, or refuses to be read.
     pub async fn search(
         mut standby: S,
         options: Options,
@@ -102,7 +99,6 @@ impl<S: Standby> Found<S> {
         }))
     }
 
-    /// The standby's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.contact.cluster
@@ -141,11 +137,9 @@ impl<S: Standby> Found<S> {
 }
 
 impl<S: Standby + Leases> Found<S> {
-    /// Writes a checkpoint in our own name: from then on nobody else writes this stream. A deletion
-    /// that was under way is done first, and the checkpoint is past it then. None if told to stop.
-    ///
-    /// # Errors
-    /// If another process was faster, or the standby refuses.
+    /// Writes a checkpoint in our own name: from then on no other process writes this stream. A
+    /// deletion that was under way is done first, and the checkpoint is past it then. None if told
+    /// to stop.
     pub async fn take(
         self,
         shown: Shown,

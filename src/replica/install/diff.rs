@@ -17,25 +17,20 @@ use crate::snapshot::{Contents, LiveKey, ValueAt, ValueReader};
 const OPS_MAX: usize = 1_000;
 /// Keys in one part, so that even where nothing differs the progress is seen.
 const COMPARED_MAX: usize = 50_000;
-/// Leases in one part.
 const LEASES_MAX: usize = 20_000;
 /// What a row costs in a request beside its key, twice, and its value.
 const ROW_BYTES: usize = 64;
 
-/// What was compared, and what came of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Revisions of the primary that were replayed one by one.
     pub revisions: usize,
     /// Keys of the snapshot that were looked at.
     pub compared: usize,
-    /// Keys that were written.
     pub puts: usize,
-    /// Keys that were deleted.
     pub deletes: usize,
     /// Keys that the standby had with the same value, and other revisions.
     pub same_value: usize,
-    /// Bytes of values written.
     pub value_bytes: u64,
 }
 

@@ -11,16 +11,12 @@ use crate::snapshot;
 /// installation goes on from there.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The database cannot be opened.
     #[error("open the snapshot: {0}")]
     Open(#[from] snapshot::FileError),
-    /// The database is not what etcd writes.
     #[error("read the snapshot: {0}")]
     Read(#[from] snapshot::DatabaseError),
-    /// A value cannot be read.
     #[error("read a value of the snapshot: {0}")]
     Value(#[from] snapshot::bbolt::BboltError),
-    /// It is of another moment than was said.
     #[error(
         "the snapshot should be at index {said}, but its database is at {found}: it belongs to another \
          cluster, or was damaged"
@@ -58,10 +54,8 @@ pub enum Error {
     },
     #[error(transparent)]
     Write(commit::Error),
-    /// A single key does not fit into a request.
     #[error("a key of the snapshot does not fit into a request of the standby: {0}")]
     TooLarge(Failure),
-    /// A thread ended in a panic.
     #[error("reading the snapshot ended in a panic; see the log")]
     Panicked,
 }
@@ -73,7 +67,6 @@ impl Error {
         matches!(self, Self::Older { .. } | Self::Rewritten { .. })
     }
 
-    /// The halt that it means.
     #[must_use]
     pub fn halt(&self) -> Halt {
         let exit = match self {

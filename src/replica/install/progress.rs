@@ -5,16 +5,12 @@ use std::time::{Duration, Instant};
 use super::diff::Tally;
 use crate::etcd::ids::RaftIndex;
 
-/// An installation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Progress {
-    /// The snapshot's index.
     pub index: RaftIndex,
     /// Size of its database.
     pub bytes: u64,
-    /// What is done now.
     pub stage: Stage,
-    /// When it began.
     pub began: Instant,
     /// When reading the database was done.
     pub read: Option<Instant>,
@@ -22,25 +18,20 @@ pub struct Progress {
     pub finished: Option<Instant>,
     /// Live keys in the snapshot, once it is read.
     pub keys: usize,
-    /// What was compared and written so far.
     pub tally: Tally,
 }
 
-/// What an installation is at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The database is read and checked.
     Reading,
     /// Its history is written one revision at a time, so the standby is whole at every moment.
     Replaying,
-    /// What differs is written.
     Writing,
     /// The standby is at the snapshot's index.
     Done,
 }
 
 impl Stage {
-    /// As it is shown.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -42,14 +42,12 @@ pub(super) struct Known {
     pub(super) scope: Arc<Scope>,
 }
 
-/// What the reading thread sends.
 pub(super) enum Message {
     Contents { keys: usize, revision: Revision },
     Update(Box<Update>, Tally),
     End(Box<(Update, PrimaryState, Tally)>),
 }
 
-/// Starts to read.
 pub(super) fn start(
     target: &Target,
     known: Known,
@@ -64,7 +62,7 @@ pub(super) fn start(
     (reading, messages)
 }
 
-/// A database that can be read for as long as somebody waits for what comes of it.
+/// A database that can be read for as long as the installation goes on.
 struct Awaited<'a> {
     file: DbFile,
     messages: &'a mpsc::Sender<Message>,

@@ -17,7 +17,6 @@ use crate::replica::standby::{Failure, Leases, Standby};
 use crate::replica::writer;
 
 impl<S: Standby> Promoting<S> {
-    /// The leases that this promotion keeps alive.
     #[must_use]
     pub fn kept(&self) -> &Kept {
         &self.kept
@@ -64,9 +63,6 @@ impl<S: Standby> Promoting<S> {
 
 impl<S: Standby + Leases> Promoting<S> {
     /// Grants every lease of the primary under its own id with its own TTL, unless it is there.
-    ///
-    /// # Errors
-    /// If the standby refuses one, or another process goes on with the promotion.
     pub async fn grant_leases(&mut self) -> Result<usize, writer::Error> {
         let wanted = self.state.leases();
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
@@ -109,9 +105,6 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Attaches keys to their leases, with the values that they have. A lease that has run out is
     /// granted again.
-    ///
-    /// # Errors
-    /// If another process goes on with the promotion, or the standby refuses.
     pub async fn attach_keys(&mut self) -> Result<Attached, writer::Error> {
         let keys = self.keys_of_leases();
         let count = keys.len();
@@ -139,9 +132,6 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Renews the leases of which a third of the time has passed, so that each client finds its
     /// own with enough left; how many are gone.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
     pub async fn renew_leases(&mut self) -> Result<usize, writer::Error> {
         let kept = self.kept.clone();
         self.persist(async |this| kept.renew(this.standby()).await)

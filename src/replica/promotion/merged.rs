@@ -24,9 +24,6 @@ impl<S: Standby> Promoting<S> {
     /// Brings an aligned standby to the primary's revision, and writes every key anew that was
     /// written in another revision there; how many. Those with a lease are written anyway.
     /// `watches_go_on` unless the standby will be compacted beyond all that clients have seen.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
     pub async fn touch_merged(&mut self, watches_go_on: bool) -> Result<usize, writer::Error> {
         let last = self.record.checkpoint.revision;
         let at = self.writer.raise_revision(&self.stream, last.0).await?;
@@ -69,9 +66,6 @@ impl<S: Standby> Promoting<S> {
 
     /// Compacts the standby past its merged revisions, unless raising its revision has done that;
     /// the first revision that is left.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, writer::Error> {
         let merged = self.record.checkpoint.merged;
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {

@@ -49,7 +49,6 @@ pub struct Promoting<S> {
     trouble: watch::Receiver<Option<String>>,
 }
 
-/// What became of the leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Attached {
     pub leases: usize,
@@ -74,9 +73,6 @@ pub fn promoted_user(ours: &str) -> String {
 
 impl<S: Standby> Replica<S> {
     /// Ends the stream: from now on no process of it can write, whatever is still under way.
-    ///
-    /// # Errors
-    /// If another process was faster, or the standby refuses.
     pub async fn fence(self) -> Result<Promoting<S>, writer::Error> {
         let record = Promotion {
             checkpoint: self.checkpoint,
@@ -107,9 +103,6 @@ impl<S: Standby> Replica<S> {
 
 impl<S: Standby> Promoting<S> {
     /// Goes on with a promotion that was interrupted, in our own name.
-    ///
-    /// # Errors
-    /// If its ledger cannot be read, or another process goes on with it.
     pub async fn resume(
         mut standby: S,
         stream: &str,
@@ -218,9 +211,6 @@ impl<S: Standby> Promoting<S> {
     /// Raises the standby's revision beyond `seen` and compacts there, so that watches that go on
     /// from a revision of the primary are told instead of hanging. None if that would take too
     /// long.
-    ///
-    /// # Errors
-    /// If the standby refuses, or another process goes on with the promotion.
     pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, writer::Error> {
         self.persist(async |this| this.try_raise_revision(seen).await)
             .await
@@ -241,9 +231,6 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Notes that clients may come.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
     pub async fn open(&mut self) -> Result<(), writer::Error> {
         self.note(Step::Open, Vec::new()).await
     }
@@ -252,9 +239,6 @@ impl<S: Standby> Promoting<S> {
 impl<S: Standby + Auth> Promoting<S> {
     /// Goes on as a user of our own and removes the stream's, whose late requests would be applied
     /// otherwise. Nothing to do without auth, or for root, which cannot be removed.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
     pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, writer::Error> {
         self.persist(async |this| this.try_change_user(ours).await)
             .await
@@ -271,11 +255,8 @@ impl<S: Standby + Auth> Promoting<S> {
         Ok(Some(name))
     }
 
-    /// Enables auth if the primary had it enabled; true if that is not possible, since nobody could
-    /// log in as root.
-    ///
-    /// # Errors
-    /// As [`Self::attach_keys`].
+    /// Enables auth if the primary had it enabled; true if that is not possible, since no client
+    /// could log in as root.
     pub async fn close_to_strangers(&mut self) -> Result<bool, writer::Error> {
         if !self.state.auth().is_enabled() {
             return Ok(false);

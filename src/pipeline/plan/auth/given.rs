@@ -20,12 +20,12 @@ struct Told {
 pub(super) enum Held {
     /// This, which is never [`Password::None`] or an empty one.
     Password(Password),
-    /// A random password, or none at all: nobody can log in with it.
-    Nobodys,
-    /// Nobody's, while the primary has this one. A process that ended before it could say so may
+    /// A random password, or none at all: the user cannot log in with it.
+    Unusable,
+    /// Unusable, while the primary has this one. A process that ended before it could say so may
     /// have set a later one.
     Without(Password),
-    /// Nobody knows which of several, as an answer was lost.
+    /// One of several, as an answer was lost.
     Unsure,
 }
 
@@ -50,7 +50,7 @@ impl Given {
         match call {
             AuthCall::AddUser { name, first } => {
                 let may_log_in = *first != FirstPassword::Nothing;
-                let password = Held::Nobodys;
+                let password = Held::Unusable;
                 let told = Told {
                     may_log_in,
                     password,
@@ -115,9 +115,9 @@ impl Told {
     fn of(user: &User, is_carried: bool) -> Self {
         let may_log_in = may_log_in(user);
         let password = match &user.password {
-            Password::None => Held::Nobodys,
-            Password::Hash(hash) if hash.expose().is_empty() => Held::Nobodys,
-            _ if !may_log_in || user.password.is_empty_clear() => Held::Nobodys,
+            Password::None => Held::Unusable,
+            Password::Hash(hash) if hash.expose().is_empty() => Held::Unusable,
+            _ if !may_log_in || user.password.is_empty_clear() => Held::Unusable,
             password @ (Password::Hash(_) | Password::Clear(_) | Password::Digest(_)) => {
                 if is_carried {
                     Held::Password(password.clone())
@@ -136,7 +136,7 @@ impl Told {
 impl Held {
     fn of(password: &NewPassword) -> Self {
         match password {
-            NewPassword::Random | NewPassword::Ours => Self::Nobodys,
+            NewPassword::Random | NewPassword::Ours => Self::Unusable,
             NewPassword::Hash(hash) => Self::Password(Password::Hash(hash.clone())),
             NewPassword::Clear(clear) => Self::Password(Password::Clear(clear.clone())),
         }
@@ -149,14 +149,14 @@ impl Held {
                 key.digest(hash.expose()).to_bytes() == *held
             }
             (Self::Password(held), _) => held == wanted,
-            (Self::Nobodys | Self::Without(_) | Self::Unsure, _) => false,
+            (Self::Unusable | Self::Without(_) | Self::Unsure, _) => false,
         }
     }
 
-    /// True if nobody can log in with it, or only with the wanted one.
-    pub(super) fn is_nobodys(&self, wanted: &Password, key: &DigestKey) -> bool {
+    /// True if no client can log in with it, or only with the wanted one.
+    pub(super) fn is_unusable(&self, wanted: &Password, key: &DigestKey) -> bool {
         match self {
-            Self::Nobodys => true,
+            Self::Unusable => true,
             Self::Without(lacked) => Self::Password(lacked.clone()).is(wanted, key),
             Self::Password(_) | Self::Unsure => false,
         }

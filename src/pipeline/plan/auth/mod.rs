@@ -36,24 +36,36 @@ pub const ROOT: &str = "root";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields are names of users and roles")]
 pub enum AuthCall {
-    /// Check requests.
     Enable,
-    /// Do not check requests.
     Disable,
     /// Make a user without roles.
-    AddUser { name: String, first: FirstPassword },
-    /// Remove a user.
-    DeleteUser { name: String },
-    /// Give a user another password.
-    SetPassword { name: String, password: NewPassword },
-    /// Give a role to a user.
-    GrantRole { user: String, role: String },
-    /// Take a role from a user.
-    RevokeRole { user: String, role: String },
+    AddUser {
+        name: String,
+        first: FirstPassword,
+    },
+    DeleteUser {
+        name: String,
+    },
+    SetPassword {
+        name: String,
+        password: NewPassword,
+    },
+    GrantRole {
+        user: String,
+        role: String,
+    },
+    RevokeRole {
+        user: String,
+        role: String,
+    },
     /// Make a role without permissions.
-    AddRole { name: String },
+    AddRole {
+        name: String,
+    },
     /// Remove a role, also from the users that have it.
-    DeleteRole { name: String },
+    DeleteRole {
+        name: String,
+    },
     /// Give a permission to a role, which may replace one.
     GrantPermission {
         role: String,
@@ -103,7 +115,6 @@ impl AuthCall {
         }
     }
 
-    /// What it is called in a log.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {

@@ -21,7 +21,6 @@ pub enum Access {
 }
 
 impl Access {
-    /// With these credentials.
     #[must_use]
     pub fn of(login: Option<&Credentials>) -> Self {
         login.map_or(Self::NoPassword, |_| Self::Password)
@@ -31,11 +30,8 @@ impl Access {
 /// What a plan depends on beside the two stores.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms<'a> {
-    /// The name of our own user.
     pub ours: &'a str,
-    /// How we get in.
     pub access: Access,
-    /// Makes the digests that stand for hashes.
     pub digest_key: &'a DigestKey,
 }
 
@@ -44,7 +40,6 @@ pub struct Terms<'a> {
 pub struct Plan {
     /// What to do, in this order.
     pub calls: Vec<AuthCall>,
-    /// What stays different.
     pub shortfall: Shortfall,
 }
 
@@ -298,7 +293,7 @@ impl Draft<'_> {
 
     fn password(&mut self, name: &str, wanted: &User, is_new: bool) {
         let held = if is_new {
-            &Held::Nobodys
+            &Held::Unusable
         } else {
             self.given.held(name)
         };
@@ -308,8 +303,8 @@ impl Draft<'_> {
             return;
         }
         let goal = match &wanted.password {
-            Password::None => Goal::Nobodys,
-            Password::Hash(hash) if hash.expose().is_empty() => Goal::Nobodys,
+            Password::None => Goal::Unusable,
+            Password::Hash(hash) if hash.expose().is_empty() => Goal::Unusable,
             Password::Hash(_) if !takes_hashes => Goal::Short(ONLY_THE_HASH),
             Password::Digest(_) if !takes_hashes && !wanted.password.was_clear() => {
                 Goal::Short(HASH_FORGOTTEN)
@@ -321,16 +316,16 @@ impl Draft<'_> {
             Password::Clear(clear) => Goal::Set(NewPassword::Clear(clear.clone())),
             Password::Digest(_) => Goal::Short(LOST),
         };
-        let is_nobodys = held.is_nobodys(&wanted.password, self.terms.digest_key);
+        let is_unusable = held.is_unusable(&wanted.password, self.terms.digest_key);
         let new = match goal {
             Goal::Set(password) => Some(password),
-            Goal::Nobodys => (!is_nobodys).then_some(NewPassword::Random),
+            Goal::Unusable => (!is_unusable).then_some(NewPassword::Random),
             Goal::Short(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
                 shortfall.push((name.to_owned(), why));
                 // Whatever the standby took before must not let anybody in any more; but what an
                 // earlier process could not carry either, it has replaced already.
-                (!is_nobodys).then_some(NewPassword::Random)
+                (!is_unusable).then_some(NewPassword::Random)
             }
         };
         if let Some(password) = new {
@@ -363,7 +358,7 @@ impl Draft<'_> {
 /// What becomes of a password.
 enum Goal {
     Set(NewPassword),
-    Nobodys,
+    Unusable,
     Short(&'static str),
 }
 

@@ -84,7 +84,6 @@ impl FormerRecords {
         self.changes
     }
 
-    /// What is to be kept.
     pub(in crate::pipeline::resolve) fn parts(&self) -> FormerParts {
         let users = self.users.iter();
         FormerParts {
@@ -95,7 +94,6 @@ impl FormerRecords {
         }
     }
 
-    /// Goes on with what was kept.
     pub(in crate::pipeline::resolve) fn take_in(&mut self, parts: FormerParts) {
         let users = parts.users.into_iter();
         self.users = users

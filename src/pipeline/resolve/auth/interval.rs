@@ -53,7 +53,6 @@ impl Interval {
     }
 }
 
-/// Orders two ends of intervals.
 pub(super) fn compare(one: &Bytes, two: &Bytes) -> Ordering {
     match (one.is_empty(), two.is_empty()) {
         (true, true) => Ordering::Equal,

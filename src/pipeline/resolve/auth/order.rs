@@ -13,9 +13,6 @@ use crate::pipeline::resolve::error::Problem;
 
 /// Grants a permission to a role.
 ///
-/// # Errors
-/// [`Problem::Undecided`] if it replaces a permission or not depending on an unknown order.
-///
 /// # Source
 /// etcd `server/auth/store.go`, `RoleGrantPermission`.
 pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), Problem> {

@@ -12,7 +12,6 @@ use crate::pipeline::resolve::rules::Rules;
 /// Why a request is refused, as a fixed phrase.
 pub(in crate::pipeline::resolve) type Refusal = &'static str;
 
-/// What a request wants to do with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::pipeline::resolve) enum Right {
     /// To read them, or to compare with them.
@@ -38,11 +37,8 @@ const KIND_BOTH: i32 = 2;
 /// The credentials of one entry, held against the auth store as it is before the entry.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::pipeline::resolve) struct Access<'a> {
-    /// The store.
     pub(in crate::pipeline::resolve) auth: &'a AuthState,
-    /// The release.
     pub(in crate::pipeline::resolve) rules: &'a Rules,
-    /// The credentials.
     pub(in crate::pipeline::resolve) header: &'a Header,
     /// What the requester's record says about role root, if a member sees another than `auth` has.
     pub(in crate::pipeline::resolve) root: Option<bool>,

@@ -30,10 +30,8 @@ pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
     RevokePermission(&'a etcdpb::AuthRoleRevokePermissionRequest),
 }
 
-/// What a request does, or why it does nothing.
 pub(in crate::pipeline::resolve) type Decided = Result<Result<AuthChange, &'static str>, Problem>;
 
-/// Decides a request that changes the auth store.
 pub(in crate::pipeline::resolve) fn decide(
     auth: &AuthState,
     rules: &Rules,

@@ -25,7 +25,6 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    /// A store without users and roles.
     #[must_use]
     pub fn new(enabled: bool, revision: u64) -> Self {
         Self {
@@ -36,12 +35,10 @@ impl AuthState {
         }
     }
 
-    /// Adds or replaces a user.
     pub fn insert_user(&mut self, name: String, user: User) {
         self.users.insert(name, user);
     }
 
-    /// Adds or replaces a role.
     pub fn insert_role(&mut self, name: String, role: Role) {
         self.roles.insert(name, role);
     }
@@ -52,7 +49,6 @@ impl AuthState {
         *self != Self::default()
     }
 
-    /// True if requests are checked.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         self.enabled
@@ -64,7 +60,6 @@ impl AuthState {
         self.revision
     }
 
-    /// The users, by name.
     #[must_use]
     pub fn users(&self) -> &BTreeMap<String, User> {
         &self.users
@@ -77,12 +72,9 @@ impl AuthState {
     }
 }
 
-/// A user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// What is known of the password.
     pub password: Password,
-    /// Whether the user can log in with it.
     pub login: Login,
     /// Names of the user's roles, ascending.
     pub roles: Vec<String>,
@@ -94,10 +86,8 @@ impl User {
     }
 }
 
-/// How a user was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
-    /// To log in with a password.
     Password,
     /// To log in by certificate only.
     NoPassword,
@@ -108,9 +98,8 @@ pub enum Login {
 /// What is known of a user's password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Password {
-    /// None is stored.
     None,
-    /// The hash that every member stores; without any bytes nobody can log in.
+    /// The hash that every member stores; without any bytes the user cannot log in.
     Hash(Secret),
     /// The password itself, of which each member stores another hash (written by 3.4).
     Clear(Secret),
@@ -156,14 +145,13 @@ impl Password {
     }
 }
 
-/// Stands for a password in the clear that is empty: whoever wants to can try that anyway, and no
+/// Stands for a password in the clear that is empty: any client can try that anyway, and no
 /// standby can be given it.
 const EMPTY: [u8; 16] = [0; 16];
 
 /// How many zero bytes tell the mark for a password in the clear from the digest of a hash.
 const MARKED_BYTES: usize = 8;
 
-/// A role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     pub(super) permissions: Vec<Permission>,
@@ -204,7 +192,6 @@ impl Role {
     }
 }
 
-/// A right to keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
     /// 0 read, 1 write, 2 both; any other number is stored and means nothing.

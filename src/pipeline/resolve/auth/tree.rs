@@ -45,7 +45,6 @@ const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
 impl Tree {
-    /// Inserts the intervals one after the other.
     pub(super) fn build(intervals: impl IntoIterator<Item = Interval>, ties: Ties) -> Self {
         let mut tree = Self {
             nodes: Vec::new(),
