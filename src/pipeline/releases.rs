@@ -62,7 +62,7 @@ pub struct Seen {
 pub struct Started {
     /// The entry since which that is not known.
     pub at: RaftIndex,
-    /// What it ran before; none if it did not count.
+    /// Its previous release, or that of the others: an answer that names it needs no confirming.
     pub before: Option<Span>,
     /// Whether that entry says that it has started.
     pub is_logged: bool,
@@ -343,7 +343,7 @@ impl Releases {
         let started = unknown.filter_map(|(id, member)| {
             let started = Started {
                 at: member.started?,
-                before: member.runs,
+                before: member.runs.or(Some(self.before)),
                 is_logged: member.is_logged,
             };
             Some((*id, started))
@@ -372,11 +372,15 @@ impl Releases {
 
     /// What the next process must reckon with.
     pub(super) fn span(&self) -> Span {
+        // At the beginning of the log no member has run anything else, and the release that was
+        // found when we joined stands for all, as it does after a snapshot.
+        let is_beginning = self.counted().all(|(_, member)| member.runs.is_none());
         let spans = self.counted().filter_map(|(id, member)| {
             let answer = member.answer(id, &self.answers);
             let now = match (member.started, answer) {
                 (None, _) => None,
                 (Some(_), Some(answer)) => answer.runs.map(Span::one),
+                (Some(_), None) if is_beginning => Some(self.before),
                 (Some(_), None) => Some(ANY),
             };
             either(member.runs, now)
@@ -496,6 +500,15 @@ mod tests {
             highest: before,
         };
         assert_eq!((of(&mut next, 14), next.span()), (Some(now), now));
+    }
+
+    #[test]
+    fn a_process_that_ends_at_the_first_entries_leaves_the_release_that_it_found() {
+        let mut releases = Releases::new(Span::one(NEW), &[], RaftIndex(0));
+        releases.set_voters(&[A.0]);
+        releases.note_start(A, RaftIndex(3));
+        assert_eq!(releases.span(), Span::one(NEW));
+        assert_eq!(releases.unknown()[&A].before, one(NEW));
     }
 
     #[test]
