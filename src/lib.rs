@@ -88,3 +88,4 @@ pub mod snapshot;
 pub mod status;
 pub mod switchover;
 pub mod tls;
+pub mod zookeeper;

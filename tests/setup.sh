@@ -3,7 +3,7 @@
 #
 #   tests/setup.sh build    protoc
 #   tests/setup.sh lint     also the linters
-#   tests/setup.sh          protoc, openssl, four releases of etcd, promtool
+#   tests/setup.sh          protoc, openssl, four releases of etcd, two of ZooKeeper, promtool
 #
 # Debian's packages are installed only for root. Other users are told the command.
 set -euo pipefail
@@ -26,17 +26,19 @@ need() {
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" > /dev/null
 }
 
+java=(javac:default-jdk-headless mvn:maven)
 need protoc:protobuf-compiler
 case ${1:-all} in
   build) ;;
   lint)
-    need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm
+    need shellcheck:shellcheck pyflakes3:pyflakes3 go:golang-go npm:npm "${java[@]}"
     cd "$here/lint"
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
   all)
-    need openssl:openssl
+    need openssl:openssl "${java[@]}"
     "$here/etcd/install.sh"
+    "$here/zookeeper/install.sh"
     # Without it one test is skipped, and says so.
     "$here/monitoring/install.sh" || true
     ;;

@@ -233,3 +233,34 @@ tests:
             exp_annotations:
               summary: Losing db1 stops replication, as all replicas run there.
               runbook: replicas-together.md
+
+  - name: deletions from ZooKeeper are held back
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_zookeeper_holding{job="well"}
+        values: 0x5
+      - series: etcd_syncer_zookeeper_other_tree{job="well"}
+        values: 0x5
+      - series: etcd_syncer_zookeeper_holding{job="vanished"}
+        values: 1x5
+      - series: etcd_syncer_zookeeper_other_tree{job="vanished"}
+        values: 0x5
+      - series: etcd_syncer_zookeeper_holding{job="other"}
+        values: 1x5
+      - series: etcd_syncer_zookeeper_other_tree{job="other"}
+        values: 1x5
+    alert_rule_test:
+      - alertname: EtcdSyncerDeletionsHeld
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: vanished}
+            exp_annotations:
+              summary: Most nodes have vanished from ZooKeeper. Their keys will be deleted unless they return in time.
+              runbook: deletions-held.md
+      - alertname: EtcdSyncerOtherZooKeeperTree
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: other}
+            exp_annotations:
+              summary: ZooKeeper was emptied or restored, or its name leads to another ensemble. No key is deleted.
+              runbook: deletions-held.md

@@ -3,8 +3,6 @@
 
 mod limits;
 
-use std::sync::Arc;
-
 use etcd_client::AlarmType;
 
 use self::limits::Limits;
@@ -99,7 +97,7 @@ async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> 
         primary: standby,
         scope,
     };
-    let mut primary = config.primary.as_ref()?.open().for_scope(Arc::clone(scope));
+    let mut primary = config.primary.as_ref()?.open();
     let contact = Box::pin(first_contact(&mut primary, &claim)).await.ok()?;
     Some(match contact.checkpoint {
         Some(_) => {

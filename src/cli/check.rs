@@ -6,11 +6,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::report;
 use crate::client::aloud;
-use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
+use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::check::{Differences, Kind, Options, Report};
 use crate::switchover::members::{self, Verdict};
+use crate::zookeeper::request::Request;
 
 /// Options of `check`.
 #[derive(Debug, clap::Args)]
@@ -21,14 +22,20 @@ pub(super) struct Args {
     primary: PrimaryArgs,
     #[command(flatten)]
     stream: StreamName,
+    #[command(flatten)]
+    zookeeper: EnsembleArgs,
     /// Read no values of the primary, only its keys with their revisions, and compare the standby's
     /// values with digests. Needs as much memory as the syncer.
     #[arg(long)]
     quick: bool,
     /// Have the standby mended where it differs, by the running syncer, or by this command if none
     /// is running; then compare again.
-    #[arg(long)]
+    #[arg(long, alias = "fix")]
     repair: bool,
+    /// For a stream from ZooKeeper: also overwrite the keys that stand in the place of nodes,
+    /// unless they have a lease or belong to another stream.
+    #[arg(long, requires = "repair")]
+    take: bool,
     /// Compare the members of the primary with each other instead, each by a digest of its own
     /// database. One after the other they write nothing for some seconds for each GB.
     #[arg(long, conflicts_with_all = ["quick", "repair"])]
@@ -43,11 +50,57 @@ pub(super) struct Args {
 
 const BAR: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]";
 
+fn usage(error: impl std::fmt::Display) -> Fatal {
+    Fatal::new(Exit::Usage, error)
+}
+
+/// Scripts tell a difference from a failure by the exit code.
+fn cannot_tell(mut fatal: Fatal) -> Fatal {
+    if fatal.exit == Exit::Failed {
+        fatal.exit = Exit::CannotTell;
+    }
+    fatal
+}
+
+fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
+    if args.quick || args.members || args.max_rate.is_some() {
+        return Err(usage(
+            "--quick, --members and --max-rate are for an etcd primary",
+        ));
+    }
+    let ensemble = args
+        .zookeeper
+        .check(args.standby.min_version())
+        .map_err(usage)?;
+    let (standby, runtime) = (args.standby.check().map_err(usage)?, super::runtime()?);
+    super::process::warn_of_retired();
+    let requests = [
+        args.repair.then_some(Request::Compare),
+        args.take.then_some(Request::Take),
+    ];
+    let requests: Vec<Request> = requests.into_iter().flatten().collect();
+    let checking =
+        super::zookeeper::check(&ensemble, &standby, &args.stream.name, &requests, args.json);
+    runtime
+        .block_on(aloud("comparing", checking))
+        .map_err(cannot_tell)
+}
+
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    if args.zookeeper.is_given() {
+        return of_zookeeper(args);
+    }
+    if args.take {
+        return Err(usage("--take needs --zookeeper-servers"));
+    }
     let min_version = args.standby.min_version();
     let primary = args.primary.check(min_version).map_err(usage)?;
-    let missing = || Fatal::new(Exit::Usage, "--primary-endpoints is missing");
+    let missing = || {
+        Fatal::new(
+            Exit::Usage,
+            "--primary-endpoints is missing, or --zookeeper-servers",
+        )
+    };
     let primary = primary.ok_or_else(missing)?;
     let runtime = super::runtime()?;
     if args.members {
@@ -77,13 +130,6 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         bar.set_position(report.keys);
     };
     bar.set_message("comparing");
-    // Scripts tell what differs by the code of a failure.
-    let cannot_tell = |mut fatal: Fatal| {
-        if fatal.exit == Exit::Failed {
-            fatal.exit = Exit::CannotTell;
-        }
-        fatal
-    };
     let checking = runtime.block_on(aloud("comparing", options.check(show)));
     let mut report = checking.map_err(cannot_tell)?;
     if args.repair && report.is_mendable() {
@@ -130,6 +176,13 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     print_differences(&report.differences, out)?;
     print_all(&report.users, out)?;
     print_all(&report.ledger, out)?;
+    if report.shadowed > 0 {
+        writeln!(
+            out,
+            "other writers have {} in the place of this stream's",
+            counted(report.shadowed, "key")
+        )?;
+    }
     if let Some(why) = &report.not_compared {
         writeln!(out, "LEASES AND USERS WERE NOT COMPARED: {why}")?;
     }

@@ -119,7 +119,13 @@ const OTHER_OPTIONS: &str = "\
 fn options_and_variables_exist() {
     let program = super::command();
     let options = options(&program);
-    let ours: Vec<&str> = options.iter().filter_map(|it| it.get_long()).collect();
+    let mut ours: Vec<&str> = options.iter().filter_map(|it| it.get_long()).collect();
+    ours.extend(
+        options
+            .iter()
+            .filter_map(|it| it.get_all_aliases())
+            .flatten(),
+    );
     let mut unknown = named("--");
     unknown.retain(|flag| {
         let name = flag.trim_start_matches('-');

@@ -24,6 +24,7 @@ mod status;
 mod switchover;
 mod text;
 mod version;
+mod zookeeper;
 
 use std::path::PathBuf;
 
@@ -55,6 +56,7 @@ enum Command {
     /// Look whether everything is ready, and add this program to the primary as a learner.
     Attach(Box<attach::Attach>),
     /// Follow a primary and keep a standby equal to it.
+    #[command(alias = "sync")]
     Run(Box<crate::config::RunArgs>),
     /// Show at a glance how a running process does, or with --standby-endpoints on the command
     /// line all streams of a standby. The exit code is 0 if they are in sync.
@@ -74,7 +76,11 @@ enum Command {
     /// Rehearse a promotion on a copy of the standby, and change nothing.
     Drill(switchover::Drill),
     /// Compare the standby with the primary, while clients write.
-    Check(check::Args),
+    #[command(alias = "diff")]
+    Check(Box<check::Args>),
+    /// Let a stream from ZooKeeper delete the keys that it holds back, and accept the tree as
+    /// it is.
+    AllowDeletions(zookeeper::AllowDeletions),
     /// Make a stream begin with a snapshot of the primary again.
     Resync(resync::Args),
     /// Show what is in files of the primary, offline.
@@ -124,7 +130,8 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
         Command::Promote(args) => switchover::promote(args),
         Command::Switch(args) => switchover::switch(args),
         Command::Drill(args) => switchover::drill(args),
-        Command::Check(args) => check::main(args),
+        Command::Check(args) => check::main(*args),
+        Command::AllowDeletions(args) => zookeeper::allow_deletions(args),
         Command::Resync(args) => resync::main(args),
         Command::Dump(command) => dump::main(&command),
         Command::Version(args) => version::main(&args),
@@ -179,6 +186,7 @@ mod tests {
                 "Standby:",
                 "Scope:",
                 "Limits:",
+                "ZooKeeper:",
                 "Process:",
                 "Retired:",
                 "Example:"

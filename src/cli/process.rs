@@ -65,10 +65,15 @@ pub(super) fn note_retired(given: Vec<&'static Retired>) {
     let _is_first = RETIRED.set(given);
 }
 
-/// Log lines go to standard error; `RUST_LOG` chooses which, by default those of level info. All of
-/// that level are events, too.
-pub(super) fn start_log(format: LogFormat, events: Events) {
-    let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+/// Log lines go to standard error; `RUST_LOG` chooses which, by default those of `level`. All of
+/// level info are events, too.
+pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events) {
+    let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
+        EnvFilter::new(format!(
+            "{},etcd_syncer={level}",
+            level.min(tracing::Level::INFO)
+        ))
+    });
     let log = tracing_subscriber::fmt::layer()
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(std::io::stderr);
@@ -81,6 +86,10 @@ pub(super) fn start_log(format: LogFormat, events: Events) {
     }
     let commit = commit().unwrap_or("unknown");
     tracing::info!(version = VERSION, commit, "etcd-syncer");
+    warn_of_retired();
+}
+
+pub(super) fn warn_of_retired() {
     for Retired { name, reason, .. } in RETIRED.get().into_iter().flatten() {
         tracing::warn!(option = name, reason, "the option has no effect any more");
     }

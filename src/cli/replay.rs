@@ -88,7 +88,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         replica,
         dump_state: args.dump_state,
     };
-    super::process::start_log(LogFormat::Text, Events::default());
+    super::process::start_log(LogFormat::Text, tracing::Level::INFO, Events::default());
     let done = super::runtime()?.block_on(async {
         let stop = super::process::stop_on_signals(std::future::ready(()))?;
         let replayed = Box::pin(replay::run(standby.open(), options, stop)).await;

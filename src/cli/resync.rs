@@ -44,6 +44,7 @@ fn exit(error: &Error) -> Exit {
     match error {
         Error::Standby(Failure::Refused(_)) => Exit::StandbyRefuses,
         Error::Standby(_) | Error::NoStream(_) | Error::Busy(_) => Exit::Failed,
+        Error::NoSnapshots(_) => Exit::Usage,
         Error::Unreadable { .. } => Exit::ForeignCheckpoint,
     }
 }

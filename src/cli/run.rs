@@ -15,7 +15,7 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
         .check()
         .map_err(|error| Fatal::new(Exit::Usage, error))?;
     let events = Events::default();
-    super::process::start_log(config.log_format, events.clone());
+    super::process::start_log(config.log_format, config.log_level, events.clone());
     let runtime = super::runtime()?;
     let ended = runtime.block_on(async {
         let scope = config.replica.scope.prefixes().to_string();

@@ -26,7 +26,7 @@ pub struct StandbyArgs {
     /// Client URLs of the standby, separated by commas; used one at a time.
     #[arg(
         long,
-        env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
+        alias = "etcd-servers", env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
         help_heading = REQUIRED,
         value_delimiter = ',',
         value_parser = url::CLIENT,
@@ -35,15 +35,30 @@ pub struct StandbyArgs {
     standby_endpoints: Vec<Urls>,
 
     /// CAs that sign the certificates of the standby.
-    #[arg(long, env = "ETCD_SYNCER_STANDBY_CACERT", value_name = "FILE")]
+    #[arg(
+        long,
+        alias = "etcd-cacert",
+        env = "ETCD_SYNCER_STANDBY_CACERT",
+        value_name = "FILE"
+    )]
     standby_cacert: Option<PathBuf>,
 
     /// Certificate to show to the standby. Without a password we log in by it, as its common name.
-    #[arg(long, env = "ETCD_SYNCER_STANDBY_CERT", value_name = "FILE")]
+    #[arg(
+        long,
+        alias = "etcd-cert",
+        env = "ETCD_SYNCER_STANDBY_CERT",
+        value_name = "FILE"
+    )]
     standby_cert: Option<PathBuf>,
 
     /// Key of that certificate.
-    #[arg(long, env = "ETCD_SYNCER_STANDBY_KEY", value_name = "FILE")]
+    #[arg(
+        long,
+        alias = "etcd-key",
+        env = "ETCD_SYNCER_STANDBY_KEY",
+        value_name = "FILE"
+    )]
     standby_key: Option<PathBuf>,
 
     /// Host that the standby's certificates are for. [default: the one in the URL]

@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 
-use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
+use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
 use super::spelling::is_set;
 use super::values::Listen;
 use super::{Config, File, Urls};
@@ -55,6 +55,9 @@ pub fn settings(
                 file: file.display().to_string(),
                 line,
             },
+            (_, None) if is_for_zookeeper(option) && !matches.contains_id("zookeeper_servers") => {
+                return None;
+            }
             (_, None) => Origin::Default,
         };
         Some(Setting {
@@ -67,6 +70,7 @@ pub fn settings(
     for (name, place) in [
         ("standby-password", STANDBY_PASSWORD),
         ("primary-password", PRIMARY_PASSWORD),
+        ("zookeeper-password", ZOOKEEPER_PASSWORD),
     ] {
         let has_file = settings.iter().any(|it| it.name == format!("{name}-file"));
         if is_set(place.variable) && !has_file {
@@ -79,6 +83,10 @@ pub fn settings(
         }
     }
     settings
+}
+
+fn is_for_zookeeper(option: &Arg) -> bool {
+    option.get_help_heading() == Some("ZooKeeper")
 }
 
 /// Values that depend on other options.
@@ -103,6 +111,10 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
         let is_output = ["data_dir", "capture", "dump_state"].contains(&id);
         let is_path = !id.contains("password") && shown_path(path) == text;
         return (is_output || is_path || path.exists()).then_some(text);
+    }
+    let has_login = |text: &std::ffi::OsStr| text.to_string_lossy().contains(['@', '?']);
+    if id.starts_with("redis") || id == "zookeeper_servers" && matches.get_raw(id)?.any(has_login) {
+        return None;
     }
     let typed = matches.get_raw(id)?.map(|text| {
         let text = text.display().to_string();

@@ -23,6 +23,8 @@ pub enum Error {
         /// What is wrong with it, and what would be right.
         why: &'static str,
     },
+    #[error("--{0} is for an etcd primary, and --zookeeper-servers takes the place of that: {1}")]
+    NotForZooKeeper(&'static str, &'static str),
     /// Options for TLS that nothing uses.
     #[error(
         "{0} is given, but no URL of that link begins with https://: connections would not be \

@@ -26,6 +26,10 @@ pub(super) const PRIMARY_PASSWORD: Place = Place {
     variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
     option: "--primary-password-file",
 };
+pub(super) const ZOOKEEPER_PASSWORD: Place = Place {
+    variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD",
+    option: "--zookeeper-password-file",
+};
 
 const BOM: &str = "\u{feff}";
 

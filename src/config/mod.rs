@@ -19,6 +19,7 @@ mod stream;
 mod units;
 mod url;
 mod values;
+mod zookeeper;
 
 pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use effective::{Origin, Setting, settings};
@@ -32,11 +33,13 @@ pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
 pub use url::{ADVERTISED as advertised_url, REPLICAS as REPLICA_URLS, STATUS as STATUS_URL, Urls};
 pub use values::{is_left_out, lenient};
+pub use zookeeper::EnsembleArgs;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
+
+use tracing::Level;
 
 use crate::client::Role;
 use crate::etcd::commands::{Commands, Reached};
@@ -58,6 +61,8 @@ pub struct RunArgs {
     stream: StreamArgs,
     #[command(flatten)]
     primary: PrimaryArgs,
+    #[command(flatten)]
+    zookeeper: zookeeper::ZooKeeperArgs,
     #[command(flatten)]
     process: ProcessArgs,
 }
@@ -110,6 +115,10 @@ struct ProcessArgs {
         value_parser = choice(LOG_FORMAT)
     )]
     log_format: LogFormat,
+
+    /// The least severe lines that are logged, unless RUST_LOG is set.
+    #[arg(long, env = "ETCD_SYNCER_LOG_LEVEL", default_value = "info", value_parser = choice(LOG_LEVEL))]
+    log_level: Level,
 
     /// Maximum memory for what is received and not yet in the standby.
     #[arg(
@@ -172,6 +181,16 @@ pub const STATUS_ADDRESS: &str = "127.0.0.1:2391";
 
 const LOG_FORMAT: &[(&str, LogFormat)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
 
+/// The last two are zk2etcd's.
+const LOG_LEVEL: &[(&str, Level)] = &[
+    ("debug", Level::DEBUG),
+    ("info", Level::INFO),
+    ("warn", Level::WARN),
+    ("error", Level::ERROR),
+    ("panic", Level::ERROR),
+    ("fatal", Level::ERROR),
+];
+
 const ON_NEW_HISTORY: &[(&str, OnNewHistory)] =
     &[("halt", OnNewHistory::Halt), ("copy", OnNewHistory::Copy)];
 
@@ -194,6 +213,7 @@ pub struct Config {
     /// What protects the status address, if anything.
     pub status_tls: Option<Tls>,
     pub log_format: LogFormat,
+    pub log_level: Level,
     pub receive_bytes_max: usize,
     pub snapshot_bytes_max: u64,
     pub on_new_history: OnNewHistory,
@@ -254,7 +274,7 @@ impl Config {
         endpoints.rotate_left(first.unwrap_or_default());
         // Its writer knows how long to wait.
         let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
-        Etcd::new(cluster).for_scope(Arc::clone(&self.replica.scope))
+        Etcd::new(cluster)
     }
 
     /// What protects each link, for those that are protected.
@@ -263,8 +283,7 @@ impl Config {
         let clients = [Some(&self.standby), self.primary.as_ref()];
         let clients = clients.into_iter().flatten();
         let links = clients.filter_map(|client| client.session.tls());
-        let peers = self.source.peers().and_then(|peers| peers.tls.as_ref());
-        let ours = [peers, self.status_tls.as_ref()];
+        let ours = [self.source.tls(), self.status_tls.as_ref()];
         links.chain(ours.into_iter().flatten()).cloned().collect()
     }
 }
@@ -287,7 +306,7 @@ impl RunArgs {
         let min_version = self.standby.min_version();
         let standby = self.standby.check()?;
         let process = self.process;
-        let replica = replica::Options {
+        let mut replica = replica::Options {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
             obeys_resync: true,
             ..self.stream.check(&standby)?
@@ -301,7 +320,27 @@ impl RunArgs {
             skip_verify: false,
             min_version,
         };
-        let source = Source::Raft(self.peers.check(min_version)?);
+        let source = if self.zookeeper.ensemble.is_given() {
+            let for_etcd = [
+                ("primary-peer-urls", self.peers.names_primary()),
+                (
+                    "primary-endpoints",
+                    self.primary.clone().check(min_version)?.is_some(),
+                ),
+                ("capture", process.capture.is_some()),
+                ("dump-state", process.dump_state.is_some()),
+                (
+                    "on-new-history",
+                    process.on_new_history == OnNewHistory::Copy,
+                ),
+            ];
+            Source::ZooKeeper(
+                self.zookeeper
+                    .check(&for_etcd, &mut replica.scope, min_version)?,
+            )
+        } else {
+            Source::Raft(self.peers.check(min_version)?)
+        };
         let primary = self.primary.check(min_version)?;
         let status = status.load(None, |settings| settings)?;
         Ok(Config {
@@ -314,6 +353,7 @@ impl RunArgs {
             lock_ttl: process.lock_ttl,
             listen_status: process.listen_status,
             log_format: process.log_format,
+            log_level: process.log_level,
             receive_bytes_max: process.receive_bytes_max,
             snapshot_bytes_max: process.snapshot_bytes_max,
             on_new_history: process.on_new_history,

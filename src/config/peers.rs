@@ -101,6 +101,10 @@ pub struct Peers {
 }
 
 impl PeerArgs {
+    pub(super) fn names_primary(&self) -> bool {
+        !self.primary_peer_urls.is_empty()
+    }
+
     pub(super) fn check(self, min_version: MinVersion) -> Result<Peers, Error> {
         let urls = required_list("primary-peer-urls", self.primary_peer_urls)?;
         let listen = required("listen-peer-url", self.listen_peer_url)?;

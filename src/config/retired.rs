@@ -1,5 +1,5 @@
-//! Options of earlier releases that have no effect any more. Command lines, variables and files
-//! with them still work: the subcommands accept them as before, and the log names each once.
+//! Options of earlier releases and of zk2etcd that have no effect. Command lines, variables and
+//! files with them still work: the subcommands accept them, and the log names each once.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -16,15 +16,49 @@ pub struct Retired {
 }
 
 /// An option that is removed from the program moves here, and stays.
-const ALL: &[Retired] = &[Retired {
-    name: "standby-lease-ttl",
-    subcommands: &["run", "replay", "config"],
-    reason: "the standby has no leases until it is promoted",
-}];
+const ALL: &[Retired] = &[
+    Retired {
+        name: "standby-lease-ttl",
+        subcommands: &["run", "replay", "config"],
+        reason: "the standby has no leases until it is promoted",
+    },
+    Retired::of_zk2etcd("redis-server", NO_REDIS),
+    Retired::of_zk2etcd("redis-username", NO_REDIS),
+    Retired::of_zk2etcd("redis-password", NO_REDIS),
+    Retired::of_zk2etcd("concurrent", "nodes are read in batches, on one connection"),
+    Retired::of_zk2etcd("leader-elect", "replicas always share a lock in etcd"),
+    Retired::of_diff("max-round", READ_AGAIN),
+    Retired::of_diff("round-interval", READ_AGAIN),
+    Retired::of_diff("log-level", NO_LOG),
+    Retired::of_diff("enable-event-log", NO_LOG),
+];
+
+const NO_REDIS: &str = "etcd holds the record of the stream's keys";
+const READ_AGAIN: &str = "each difference is read again before it counts";
+const NO_LOG: &str = "a comparison prints a report";
+/// These take no value.
+const SWITCHES: [&str; 2] = ["leader-elect", "enable-event-log"];
 
 const HEADING: &str = "Retired";
 
 impl Retired {
+    const fn of_zk2etcd(name: &'static str, reason: &'static str) -> Self {
+        Self {
+            name,
+            subcommands: &["run", "check", "config"],
+            reason,
+        }
+    }
+
+    /// An option of `zk2etcd diff`.
+    const fn of_diff(name: &'static str, reason: &'static str) -> Self {
+        Self {
+            name,
+            subcommands: &["check"],
+            reason,
+        }
+    }
+
     /// Adds all of them to the subcommands that had them.
     #[must_use]
     pub fn added_to(command: Command) -> Command {
@@ -48,12 +82,20 @@ impl Retired {
     }
 
     fn option(&self) -> Arg {
-        Arg::new(self.name)
+        let option = Arg::new(self.name)
             .long(self.name)
-            .env(variable(self.name))
             .action(ArgAction::Append)
             .value_name("VALUE")
             .help(format!("Has no effect any more: {}", self.reason))
-            .help_heading(HEADING)
+            .help_heading(HEADING);
+        // Variables and files are shared with `run`, where the option may be in use.
+        let option = match self.subcommands.contains(&"run") {
+            true => option.env(variable(self.name)),
+            false => option.hide(true),
+        };
+        match SWITCHES.contains(&self.name) {
+            true => option.num_args(0..=1).require_equals(true),
+            false => option,
+        }
     }
 }

@@ -1,11 +1,14 @@
 //! The kinds of source that a stream can follow.
 
 use super::Peers;
+use crate::tls::Tls;
+use crate::zookeeper;
 
 #[derive(Clone, Debug)]
 pub enum Source {
     /// The primary's raft log, received as a learner.
     Raft(Peers),
+    ZooKeeper(zookeeper::Settings),
 }
 
 impl Source {
@@ -14,6 +17,7 @@ impl Source {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Raft(_) => "raft",
+            Self::ZooKeeper(_) => "zookeeper",
         }
     }
 
@@ -21,6 +25,15 @@ impl Source {
     pub fn peers(&self) -> Option<&Peers> {
         match self {
             Self::Raft(peers) => Some(peers),
+            Self::ZooKeeper(_) => None,
         }
+    }
+
+    /// Protects the source's own link.
+    pub(super) fn tls(&self) -> Option<&Tls> {
+        if let Self::ZooKeeper(settings) = self {
+            return settings.ensemble.tls.as_ref();
+        }
+        self.peers()?.tls.as_ref()
     }
 }

@@ -7,6 +7,7 @@ use super::values::{choice, scope, stream};
 use super::{Client, Error};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
+use crate::pipeline::scope::Mode;
 use crate::replica::{self, Revisions};
 
 /// Which replication is meant.
@@ -61,6 +62,11 @@ pub struct StreamArgs {
         value_name = "FROM=TO"
     )]
     rewrite_prefix: Vec<String>,
+
+    /// Share the keys in scope with other streams and writers: a key is changed only if it is
+    /// absent, or if this stream wrote it last. Stores each key twice, and cannot be changed later.
+    #[arg(long, env = "ETCD_SYNCER_SHARED")]
+    shared: bool,
 
     /// What to do with a key that changed several times in one batch: write each state (keep), only
     /// the last (last), or each while the lag is small and the last while catching up (auto).
@@ -146,8 +152,13 @@ impl StreamArgs {
     /// each other.
     pub fn check(self, standby: &Client) -> Result<replica::Options, Error> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
+        let mode = if self.shared {
+            Mode::Shared
+        } else {
+            Mode::Exclusive
+        };
         Ok(replica::Options {
-            scope: scope(include, exclude, &self.rewrite_prefix)?,
+            scope: scope(include, exclude, &self.rewrite_prefix, mode)?,
             stream: self.stream.name,
             history: self.history,
             batch_ops_max: self.batch_ops_max,

@@ -10,7 +10,7 @@ use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 
 use super::{Error, Urls};
-use crate::pipeline::scope::{self, Scope};
+use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::tls::MinVersion;
 
 /// The heading of options that have no default. They may stand in a file, so the parser does not
@@ -77,10 +77,11 @@ pub(super) fn scope(
     include: &[String],
     exclude: &[String],
     rewrite: &[String],
+    mode: Mode,
 ) -> Result<Arc<Scope>, Error> {
     let prefixes = scope::parse(include, exclude, rewrite);
     let prefixes = prefixes.map_err(|(option, value, why)| Error::Value { option, value, why })?;
-    Ok(Arc::new(Scope::new(prefixes)?))
+    Ok(Arc::new(Scope::new(Prefixes { mode, ..prefixes })?))
 }
 
 /// One of several words.

@@ -9,6 +9,7 @@ use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::Rules;
 use crate::replica::standby::Etcd;
+use crate::replica::standby::shared::Copies;
 use crate::replica::{Found, Replica, resync};
 
 /// How long client URLs may take to name their cluster when a stream begins.
@@ -64,7 +65,21 @@ impl Turn {
         self.check_endpoints(primary, standby, patience).await?;
         let mut shown = self.board.replica.clone();
         shown.metrics = Some(self.metrics.clone());
-        Box::pin(found.take(shown, &self.stop)).await
+        let replica = Box::pin(found.take(shown, &self.stop)).await?;
+        if self.config.replica.scope.is_shared() {
+            self.observe_neighbours();
+        }
+        Ok(replica)
+    }
+
+    /// Until the end of the turn.
+    fn observe_neighbours(&self) {
+        let (standby, options) = (self.standby(), self.config.replica.clone());
+        let neighbours = self.board.replica.neighbours.clone();
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            let (copies, scope) = (Copies::of(&options.stream), options.scope.standby_ranges());
+            neighbours.observe(standby.cluster(), &copies, scope).await
+        }));
     }
 
     /// Makes sure that all client URLs that answer are of the right cluster.

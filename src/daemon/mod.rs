@@ -15,13 +15,13 @@ mod busy;
 mod claim;
 mod data_dir;
 mod halt;
-#[allow(dead_code, reason = "no source uses it yet")]
 mod portless;
 mod process;
 mod promoted;
 mod raft;
 mod turn;
 mod waiting;
+mod zookeeper;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -98,7 +98,10 @@ pub async fn run(
         stop,
         folder,
     };
-    let ended = Box::pin(take_turns(&process)).await;
+    let ended = tokio::select! {
+        ended = Box::pin(take_turns(&process)) => ended,
+        Some(fatal) = Box::pin(zookeeper::name_clash(&process.config)) => Err(fatal),
+    };
     ended.map_err(|fatal| Fatal {
         message: process.board.commands.complete(&fatal.message),
         ..fatal
@@ -111,6 +114,10 @@ async fn take_turns(process: &Process) -> Result<Exit, Fatal> {
         process.board.clear();
         let over = match &process.config.source {
             Source::Raft(peers) => Box::pin(raft::turn(process, peers, is_first)).await,
+            Source::ZooKeeper(settings) => {
+                let live = |turn| zookeeper::live(turn, settings.clone());
+                Box::pin(process.portless_turn(is_first, live)).await
+            }
         };
         if let Some(exit) = process.after(over?).await {
             return Ok(exit);

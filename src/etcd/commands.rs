@@ -23,7 +23,8 @@ pub struct Reached {
 pub struct Commands {
     standby: String,
     primary: String,
-    resync: String,
+    /// The options that name the stream.
+    stream: String,
     add: String,
 }
 
@@ -116,8 +117,8 @@ impl Commands {
     /// `url` is the learner's peer URL.
     #[must_use]
     pub fn new(standby: &Reached, primary: &Reached, stream: &str, url: &str) -> Self {
-        let resync = format!(
-            "etcd-syncer resync {} --stream={stream}{}",
+        let options = format!(
+            "{} --stream={stream}{}",
             standby.options("standby-"),
             standby.login("standby-")
         );
@@ -130,7 +131,7 @@ impl Commands {
             standby: known(standby),
             add: format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={url}"),
             primary: etcdctl,
-            resync,
+            stream: options,
         }
     }
 
@@ -151,7 +152,9 @@ impl Commands {
     fn command(&self, command: &str) -> String {
         let rest = command.strip_prefix("etcdctl ");
         match (command, rest) {
-            ("etcd-syncer resync", _) => self.resync.clone(),
+            ("etcd-syncer resync" | "etcd-syncer allow-deletions", _) => {
+                format!("{command} {}", self.stream)
+            }
             ("etcdctl member add --learner", _) => self.add.clone(),
             (_, Some(rest)) if rest.starts_with("--endpoints") => command.to_owned(),
             (_, Some(rest)) if rest.starts_with("member ") => format!("{} {rest}", self.primary),

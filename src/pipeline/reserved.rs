@@ -53,6 +53,12 @@ pub fn padding_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/padding").into()
 }
 
+/// The private copies that a stream with a shared scope keeps of its keys.
+#[must_use]
+pub fn copies(stream: &str) -> KeyRange {
+    KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
+}
+
 /// Everything that a stream's ledger ever had.
 #[must_use]
 pub fn ledger(stream: &str) -> KeyRange {

@@ -19,7 +19,6 @@ mod report;
 mod source;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::{mpsc, watch};
@@ -78,7 +77,6 @@ pub async fn run(
     let source = tokio::task::block_in_place(|| ReplayFiles::open(&options))?;
     let primary = source.cluster(options.primary_cluster)?;
     let rules = release::rules(&source)?;
-    let standby = standby.for_scope(Arc::clone(&options.replica.scope));
     let replica = options.replica.clone();
     let searching = Found::search(standby, replica, (primary, rules), &stop, |_| {});
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;

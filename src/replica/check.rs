@@ -9,16 +9,18 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::commit;
 use super::compare::{Difference, Found, differences};
 use super::standby::{Auth, Leases, Pages, Standby};
-use super::{Replica, WriteError};
+use super::{Options, Replica, WriteError};
 use crate::client::Members;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
+use crate::pipeline::scope::Mode;
 
 /// Time between two pages: so the standby reads some 10 MB a second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
@@ -28,6 +30,8 @@ const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
 const SOON: Duration = Duration::from_secs(60);
 /// How often to see whether somebody asks for a comparison.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// How often to put back the shared keys that other writers have deleted.
+const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
 /// Keys that are mended while batches wait.
 const MENDED_MAX: usize = 50;
 /// Comparisons for somebody who asks, as long as each of them mends something and leaves something.
@@ -48,6 +52,10 @@ pub(super) struct Checks {
     found: Checked,
     /// How many keys had strayed when the comparison began.
     strayed_before: usize,
+    /// None unless the scope is shared.
+    put_back: Option<Instant>,
+    /// Keys whose values a ZooKeeper source is to bring again.
+    damaged: Vec<Bytes>,
 }
 
 /// What a comparison of all keys found.
@@ -72,7 +80,8 @@ impl Checked {
 }
 
 impl Checks {
-    pub(super) fn new(every: Option<Duration>) -> Self {
+    pub(super) fn new(options: &Options) -> Self {
+        let every = options.check_every;
         let first = every.unwrap_or_default().min(SOON);
         let now = Instant::now();
         Self {
@@ -84,24 +93,35 @@ impl Checks {
             pages: None,
             found: Checked::default(),
             strayed_before: 0,
+            put_back: options.scope.is_shared().then_some(now),
+            damaged: Vec::new(),
         }
     }
 
     /// When to look next.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.every.map(|_| self.next.min(self.look))
+        self.comparison_due().into_iter().chain(self.put_back).min()
+    }
+
+    fn comparison_due(&self) -> Option<Instant> {
+        let is_on = self.every.is_some() || self.asked.is_some();
+        is_on.then(|| self.next.min(self.look))
     }
 }
 
 impl<S: Standby + Leases> Replica<S> {
     /// Looks at the next page, if it is time and everything that was resolved is written.
-    pub(super) async fn check_some(
+    pub async fn check_some(
         &mut self,
         primary: Option<&Members>,
         stop: &CancellationToken,
     ) -> Result<(), commit::Error> {
         let now = Instant::now();
-        if self.checks.due().is_none_or(|due| due > now) {
+        if self.checks.put_back.is_some_and(|due| due <= now) {
+            self.checks.put_back = Some(now + PUT_BACK_EVERY);
+            self.put_back_deleted().await?;
+        }
+        if self.checks.comparison_due().is_none_or(|due| due > now) {
             return Ok(());
         }
         if self.checks.look <= now {
@@ -145,6 +165,7 @@ impl<S: Standby + Leases> Replica<S> {
                 self.repair(Vec::new()).await?;
             }
         }
+        self.put_back_deleted().await?;
         for _ in 0..PASSES_MAX {
             self.begin_check();
             while !self.checks.rest.is_empty() {
@@ -165,13 +186,23 @@ impl<S: Standby + Leases> Replica<S> {
         self.checks.look = now + LOOK_EVERY;
         if request.is_some() && self.checks.asked.is_none() {
             tracing::info!("somebody asks for a comparison of the standby with the ledger");
-            self.checks.asked = Some(0);
-            self.checks.next = now;
-            // What was compared before the request does not count.
-            self.checks.rest.clear();
-            self.auth.read_again();
+            self.check_now();
         }
         Ok(())
+    }
+
+    /// Has [`Self::check_some`] begin a comparison, and hurry.
+    pub fn check_now(&mut self) {
+        self.checks.asked = Some(0);
+        self.checks.next = Instant::now();
+        // What was compared before the request does not count.
+        self.checks.rest.clear();
+        self.auth.read_again();
+    }
+
+    /// The keys that a ZooKeeper source is to write again.
+    pub fn take_damaged(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.checks.damaged)
     }
 
     fn begin_check(&mut self) {
@@ -308,7 +339,10 @@ impl<S: Standby + Leases> Replica<S> {
             writes.extend(value.map(|value| Write::put(difference.name, value)));
         }
         self.checks.found.differed += count;
-        self.checks.found.left += count - writes.len();
+        match self.options.scope.prefixes().mode {
+            Mode::ZooKeeper => self.checks.damaged.extend(keys),
+            Mode::Exclusive | Mode::Shared => self.checks.found.left += count - writes.len(),
+        }
         if !writes.is_empty() {
             self.repair(writes).await?;
         }

@@ -46,6 +46,7 @@ mod record;
 mod recorded;
 mod rejoin;
 pub mod resync;
+mod sharing;
 mod show;
 mod signal;
 pub mod standby;
@@ -166,12 +167,22 @@ impl<S> Replica<S> {
     }
 
     #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    #[must_use]
     pub fn auth(&self) -> &Reconciler {
         &self.auth
     }
 }
 
 impl<S: Standby> Replica<S> {
+    /// For reads between writes.
+    pub fn standby(&mut self) -> &mut S {
+        self.writer.standby()
+    }
+
     /// Makes sure that no other process has written the stream; waits while the standby does not
     /// answer.
     pub async fn check_fence(&mut self) -> Result<(), WriteError> {
@@ -186,6 +197,7 @@ impl<S: Standby> Replica<S> {
     where
         S: standby::Leases,
     {
+        self.withdraw_all().await?;
         let settings = Settings {
             voters: 1,
             ..self.state().settings().clone()

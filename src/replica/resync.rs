@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::etcd::backoff::Backoff;
 use crate::ledger::checkpoint::{self, Checkpoint, Holder};
 use crate::pipeline::reserved;
+use crate::pipeline::scope::Mode;
 use crate::replica::if_unreadable;
 use crate::replica::standby::{Answer, Etcd, Failure, Guard, Standby, Transaction};
 
@@ -27,6 +28,10 @@ pub enum Error {
         "the checkpoint moved {0} times meanwhile: stop the process of this stream, and repeat"
     )]
     Busy(u32),
+    #[error(
+        "stream {0:?} follows ZooKeeper, which has no snapshots: use `etcd-syncer check --repair`"
+    )]
+    NoSnapshots(String),
 }
 
 /// How often it is tried while a process moves the checkpoint.
@@ -94,6 +99,9 @@ async fn change<S: Standby>(
         })?;
         let mut marked = found.clone();
         apply(&mut marked);
+        if marked.resync && found.scope.mode == Mode::ZooKeeper {
+            return Err(Error::NoSnapshots(stream.to_owned()));
+        }
         marked.writer = fastrand::u64(1..);
         marked.batch = 0;
         marked.holder = holder.cloned();

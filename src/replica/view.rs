@@ -10,6 +10,7 @@ use super::auth::AuthView;
 use super::check::Checked;
 use super::install::Progress;
 use super::proof::History;
+use super::standby::shared::Neighbours;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
@@ -33,6 +34,7 @@ pub struct Shown {
     pub trouble: watch::Sender<Option<String>>,
     /// Users and roles, as soon as the primary has any.
     pub auth: watch::Sender<Option<AuthView>>,
+    pub neighbours: Neighbours,
     pub metrics: Option<Metrics>,
 }
 
@@ -46,6 +48,7 @@ impl Shown {
         self.is_busy.send_replace(false);
         self.trouble.send_replace(None);
         self.auth.send_replace(None);
+        self.neighbours.counted.send_replace(None);
     }
 }
 

@@ -182,7 +182,7 @@ impl<S: Standby> Writer<S> {
                     }
                 }
                 Err(Failure::TooLarge(what)) => {
-                    let enough = request::enough_bytes(&transaction);
+                    let enough = self.standby.enough_bytes(&transaction);
                     let what =
                         format!("{what}; --max-request-bytes={enough} on the standby is enough");
                     return Err(Error::Refused(Failure::TooLarge(what)));

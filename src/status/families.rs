@@ -399,6 +399,7 @@ pub(super) const ALL: &[(&str, &[Family])] = &[
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
     ("Names", INFO),
+    ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
 ];
 
 /// Every value of the label `phase`.

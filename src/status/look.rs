@@ -138,6 +138,9 @@ impl Page {
         } else {
             self.judge_source(&board.source.borrow(), now);
         }
+        if let Some(counted) = &*board.replica.neighbours.counted.borrow() {
+            self.source.add_neighbours(counted);
+        }
         self.leases = LeasesPage::of(self);
         self.complete(&board.commands);
     }

@@ -37,6 +37,7 @@ mod stored;
 mod sync;
 mod users;
 mod web;
+mod zookeeper;
 
 pub use board::{Board, Joined, Phase};
 pub use events::{EventPage, Events};

@@ -6,17 +6,16 @@
 
 use std::time::SystemTime;
 
-use etcd_client::GetOptions;
 use serde::Serialize;
 
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::url::canonical;
 use crate::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
-use crate::pipeline::reserved;
 use crate::replica::lock::lease_of;
 use crate::replica::read_record;
 use crate::replica::standby::Etcd;
+use crate::replica::standby::shared::stream_names;
 
 #[derive(Debug, Serialize)]
 pub struct StoredStream {
@@ -69,20 +68,9 @@ pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
 /// # Errors
 /// If the standby does not answer, or refuses.
 pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
-    let (mut streams, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
-    let first = GetOptions::new()
-        .with_range(reserved::range().request_end())
-        .with_keys_only()
-        .with_limit(1);
-    while let Some(found) = standby.get(&from, first.clone()).await?.kvs().first() {
-        from = match reserved::stream_of(found.key()) {
-            Some(name) => {
-                streams.extend(Box::pin(read(standby, name)).await?);
-                // Skips its ledger: `0` is the byte after `/`.
-                format!("{}{name}0", reserved::PREFIX).into_bytes()
-            }
-            None => [found.key(), b"\0"].concat(),
-        };
+    let mut streams = Vec::new();
+    for name in stream_names(standby).await? {
+        streams.extend(Box::pin(read(standby, &name)).await?);
     }
     Ok(streams)
 }

@@ -9,11 +9,11 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
+use crate::pipeline::scope::Mode;
 use crate::replica::standby::{Etcd, Failure, Guard};
 use crate::replica::{self, Found, Shown, if_unreadable, promoted_user};
 use futures_util::future;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -107,10 +107,9 @@ impl Clusters {
     ) -> Result<replica::Replica<Etcd>, Fatal> {
         let (checkpoint, _) = self.checkpoint(&mut standby).await?;
         let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
-        let scope = Arc::clone(&options.scope);
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
-        let searching = Found::search(standby.for_scope(scope), options, primary, &stop, |_| {});
+        let searching = Found::search(standby, options, primary, &stop, |_| {});
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
         let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));
@@ -170,6 +169,14 @@ impl Clusters {
     ) -> Result<Option<(StreamRecord, Guard)>, Fatal> {
         match replica::read_record(standby, &self.stream).await? {
             None => Ok(None),
+            Some((Ok(StreamRecord::Following(it)), _)) if it.scope.mode == Mode::ZooKeeper => {
+                let message = format!(
+                    "stream {:?} follows ZooKeeper, which has no leases, users or revisions to move: clients \
+                     use this cluster already, so stop the process when the migration is over",
+                    self.stream
+                );
+                Err(Fatal::new(Exit::Usage, message))
+            }
             Some((Ok(record), guard)) => Ok(Some((record, guard))),
             Some((Err(why), _)) => {
                 let message = format!("{why}; {}", if_unreadable(&self.stream));

@@ -12,6 +12,7 @@ pub enum Link {
     Standby,
     /// To our own status address.
     Status,
+    ZooKeeper,
 }
 
 /// The names of a link's options, for messages.
@@ -31,6 +32,7 @@ impl Link {
             Self::Primary => "primary",
             Self::Standby => "standby",
             Self::Status => "status",
+            Self::ZooKeeper => "zookeeper",
         }
     }
 
@@ -54,6 +56,12 @@ impl Link {
                 key: "--standby-key",
                 trusted_ca: "--standby-cacert",
                 skip_verify: "--standby-insecure-skip-tls-verify",
+            },
+            Self::ZooKeeper => OptionNames {
+                cert: "--zookeeper-cert",
+                key: "--zookeeper-key",
+                trusted_ca: "--zookeeper-cacert",
+                skip_verify: "--zookeeper-insecure-skip-tls-verify",
             },
             Self::Status => OptionNames {
                 cert: "--status-cert-file",

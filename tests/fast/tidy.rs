@@ -18,10 +18,11 @@ const IMPORTS: &[(&str, &str)] = &[
     ("peer", "etcd exit tls"),
     ("learner", "etcd exit peer pipeline"),
     ("replica", "client etcd exit ledger pipeline snapshot tls"),
-    ("config", "client etcd exit pipeline replica tls"),
+    ("zookeeper", "client etcd exit ledger pipeline replica tls"),
+    ("config", "client etcd exit pipeline replica tls zookeeper"),
     (
         "status",
-        "client etcd exit learner ledger peer pipeline replica tls",
+        "client etcd exit learner ledger peer pipeline replica tls zookeeper",
     ),
     (
         "replay",
@@ -29,7 +30,7 @@ const IMPORTS: &[(&str, &str)] = &[
     ),
     (
         "daemon",
-        "client config etcd exit learner ledger peer pipeline replay replica status tls",
+        "client config etcd exit learner ledger peer pipeline replay replica status tls zookeeper",
     ),
     (
         "switchover",
@@ -42,7 +43,7 @@ const IMPORTS: &[(&str, &str)] = &[
     (
         "cli",
         "attach client config daemon etcd exit learner pipeline replay replica snapshot status \
-         switchover tls",
+         switchover tls zookeeper",
     ),
     ("main", "cli"),
     ("lib", ""),
@@ -115,6 +116,7 @@ const PURE: &[&str] = &[
     "replica/pace",
     "replica/proof",
     "replica/standby/request",
+    "replica/standby/shared/rule",
     "snapshot/bbolt/",
     "snapshot/contents",
     "snapshot/error",
@@ -129,6 +131,13 @@ const PURE: &[&str] = &[
     "status/sync",
     "switchover/advice",
     "switchover/check/difference",
+    "zookeeper/client/codec",
+    "zookeeper/hold",
+    "zookeeper/identity",
+    "zookeeper/mirror",
+    "zookeeper/path",
+    "zookeeper/view",
+    "zookeeper/walk",
 ];
 const IMPURE: [&str; 7] = [
     "tokio",

@@ -50,6 +50,7 @@ pub mod state;
 mod syncer;
 mod terminal;
 mod workload;
+pub mod zookeeper;
 
 pub use aligned::{at_one_revision, merged};
 pub use attach::{attach, attach_both, attach_pair, attach_seeded, attach_within, wait_phase};

@@ -221,7 +221,8 @@ impl Syncer {
             envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
         }
         Ok(SyncerBuilder {
-            program: PROGRAM.to_owned(),
+            program: std::env::var("ETCD_SYNCER_TEST_BINARY")
+                .unwrap_or_else(|_| PROGRAM.to_owned()),
             primary_peer_urls: primary.peer_urls(),
             standby_endpoints: standby.client_endpoints(),
             stream: STREAM.to_owned(),

@@ -11,6 +11,9 @@ files '*.sh' .ci/run 'deploy/debian/p*' | xargs -0 shellcheck --external-sources
 files '*.py' | xargs -0 -r pyflakes3
 files '*.js' '*.mjs' | xargs -0 tests/lint/node_modules/.bin/eslint --config tests/lint/eslint.config.mjs
 
+dubbo=$(tests/zookeeper/install.sh dubbo)
+files '*.java' | xargs -0 javac -Xlint:all,-path -Werror -proc:none -cp "$dubbo/*" -d target/java
+
 unformatted=$(files '*.go' | xargs -0 gofmt -l)
 if [ -n "$unformatted" ]; then
   echo "run gofmt -w on: $unformatted" >&2

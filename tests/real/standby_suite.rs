@@ -1,7 +1,6 @@
 //! What a standby must do, asked of real etcd and of the fake alike.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -61,7 +60,9 @@ impl Bench for Real {
     type Standby = Etcd;
 
     fn standby_for(&self, scope: Scope) -> Etcd {
-        standby(self.cluster.client_endpoints(), Session::new(None)).for_scope(Arc::new(scope))
+        let mut standby = standby(self.cluster.client_endpoints(), Session::new(None));
+        standby.set_scope("test", &scope);
+        standby
     }
 
     fn cluster(&self) -> ClusterId {

@@ -43,3 +43,4 @@ mod switches;
 mod takeovers;
 mod users;
 mod world;
+mod zookeeper;

@@ -66,6 +66,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ADVERTISE,
             STANDBY,
             STREAM,
+            ("zookeeper-servers", "Follow ZooKeeper instead"),
             ("include-prefix", "Replicate only these keys"),
             ("data-dir", "Folder of this process"),
             ("listen-status", "Address for status and metrics"),
@@ -196,6 +197,12 @@ const SUBCOMMANDS: &[Summary] = &[
             STREAM,
         ],
         example: "etcd-syncer check --config=/etc/etcd-syncer.yaml",
+    },
+    Summary {
+        command: "allow-deletions",
+        about: "Delete the keys that a stream from ZooKeeper holds back",
+        options: &[YES, STANDBY, STREAM],
+        example: "etcd-syncer allow-deletions --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "resync",

@@ -73,6 +73,9 @@ fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> R
         .checkpoint
         .as_ref()
         .ok_or("the checkpoint is unreadable")?;
+    if checkpoint.primary_cluster_id == crate::zookeeper::CLUSTER.to_string() {
+        return Err("ZooKeeper has no revisions".to_owned());
+    }
     let primary = primary.as_ref()?;
     if primary.cluster.to_string() != checkpoint.primary_cluster_id {
         return Err("--primary-endpoints belong to another cluster".to_owned());

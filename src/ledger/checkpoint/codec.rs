@@ -8,7 +8,7 @@ use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 use crate::etcd::version::Version;
 use crate::pipeline::Span;
-use crate::pipeline::scope::{Prefixes, Rewrite};
+use crate::pipeline::scope::{Mode, Prefixes, Rewrite};
 
 /// The layout this version writes. It reads those of all releases before it, too.
 const FORMAT: u32 = 6;
@@ -228,6 +228,7 @@ fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
         include,
         exclude,
         rewrite,
+        mode,
     } = scope;
     let rewrite = rewrite.iter().map(|Rewrite { from, to }| {
         let (from, to) = (from.clone(), to.clone());
@@ -237,12 +238,19 @@ fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
         include: include.clone(),
         exclude: exclude.clone(),
         rewrite: rewrite.collect(),
+        is_shared: mode.is_shared(),
+        is_of_nodes: *mode == Mode::ZooKeeper,
     })
 }
 
 fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
     let rewrite = scope.rewrite.into_iter();
     Prefixes {
+        mode: match (scope.is_of_nodes, scope.is_shared) {
+            (true, _) => Mode::ZooKeeper,
+            (false, true) => Mode::Shared,
+            (false, false) => Mode::Exclusive,
+        },
         include: scope.include,
         exclude: scope.exclude,
         rewrite: rewrite

@@ -70,6 +70,7 @@ fn what_is_written_is_read_back() {
     let record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
     assert_eq!(record.scope, None, "every key");
     written.scope = Prefixes {
+        mode: Mode::Exclusive,
         include: vec!["a/".into(), "b/".into()],
         exclude: vec!["a/tmp".into()],
         rewrite: vec![Rewrite {

@@ -8,6 +8,7 @@ mod place;
 mod promotion;
 mod record;
 mod source;
+pub mod zookeeper;
 
 pub use codec::{Error, StreamRecord};
 pub use deletion::Deletion;

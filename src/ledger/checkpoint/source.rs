@@ -1,5 +1,6 @@
 //! The kind of source that wrote a checkpoint. Pure.
 
+use super::zookeeper::Mark;
 use crate::etcd::pb::checkpointpb::{self, checkpoint};
 
 /// Only for `Raft` is the checkpoint's index one of the primary's log. Other sources count their
@@ -8,12 +9,14 @@ use crate::etcd::pb::checkpointpb::{self, checkpoint};
 pub enum Source {
     Raft,
     Watch,
+    ZooKeeper(Mark),
 }
 
 impl Source {
     pub(super) fn encode(&self) -> Option<checkpoint::Source> {
         match self {
             Self::Raft => None,
+            Self::ZooKeeper(mark) => Some(checkpoint::Source::ZooKeeper(mark.clone())),
             Self::Watch => Some(checkpoint::Source::Watch(checkpointpb::Watch {})),
         }
     }
@@ -21,6 +24,7 @@ impl Source {
     pub(super) fn decode(source: Option<checkpoint::Source>) -> Self {
         match source {
             None => Self::Raft,
+            Some(checkpoint::Source::ZooKeeper(mark)) => Self::ZooKeeper(mark),
             Some(checkpoint::Source::Watch(_)) => Self::Watch,
         }
     }

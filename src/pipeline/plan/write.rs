@@ -55,7 +55,7 @@ impl Size {
             (Some(Value::Kept), Some(name)) => Some(name.len()),
             (None, _) | (_, None) => None,
         };
-        Self::of_line(key.len(), op)
+        Self::of_line(key.len(), op).within(scope)
     }
 
     pub(super) fn of_range(range: &KeyRange, scope: &Scope) -> Self {
@@ -64,6 +64,15 @@ impl Size {
             bytes(range),
             scope.ranges_to_standby(range).iter().map(bytes),
         )
+        .within(scope)
+    }
+
+    /// A shared key is written with its copy and a condition.
+    fn within(mut self, scope: &Scope) -> Self {
+        if scope.is_shared() {
+            self.bytes *= 3;
+        }
+        self
     }
 
     fn of_line(bytes: usize, ops: impl IntoIterator<Item = usize>) -> Self {

@@ -46,7 +46,8 @@ impl Prefixes {
         let ours = reserved::range();
         let mut keys = RangeSet::default();
         for prefix in &self.include {
-            let region = starting_with(prefix).without(&ours);
+            let region = self.mode.region(prefix).into_iter();
+            let region: Vec<_> = region.flat_map(|range| range.without(&ours)).collect();
             if region.is_empty() {
                 return Err(Problem::OurOwn(prefix.clone()).into());
             }
@@ -59,11 +60,11 @@ impl Prefixes {
         }
         let included = keys.clone();
         for prefix in &self.exclude {
-            let region = starting_with(prefix);
-            if !included.overlaps(&region) {
+            let region = self.mode.region(prefix);
+            if !region.iter().any(|range| included.overlaps(range)) {
                 return Err(Problem::NothingToExclude(prefix.clone()).into());
             }
-            keys.remove(&region);
+            region.iter().for_each(|range| keys.remove(range));
         }
         let is_left = |prefix: &&Bytes| !keys.overlaps(&starting_with(prefix));
         if let Some(prefix) = self.include.iter().find(is_left) {

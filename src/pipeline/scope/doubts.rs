@@ -1,6 +1,6 @@
 //! Prefixes that are most likely not meant as they are written. Pure.
 
-use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE};
+use super::prefixes::{EXCLUDE, INCLUDE, Mode, Prefixes, REWRITE};
 use super::text::show;
 
 impl Prefixes {
@@ -8,6 +8,10 @@ impl Prefixes {
     /// take these away; here they are part of the name of a key.
     #[must_use]
     pub fn doubts(&self) -> Vec<String> {
+        if self.mode == Mode::ZooKeeper {
+            // The status names a prefix without a node.
+            return Vec::new();
+        }
         let include = self.include.iter().map(|prefix| (INCLUDE, prefix));
         let exclude = self.exclude.iter().map(|prefix| (EXCLUDE, prefix));
         let rewrites = self.rewrite.iter();

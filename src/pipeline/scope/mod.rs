@@ -28,7 +28,7 @@ mod prefixes;
 mod text;
 
 pub use error::{Error, Problem};
-pub use prefixes::{Prefixes, Rewrite, parse};
+pub use prefixes::{Mode, Prefixes, Rewrite, parse};
 
 use bytes::Bytes;
 
@@ -102,6 +102,11 @@ impl Scope {
     #[must_use]
     pub fn prefixes(&self) -> &Prefixes {
         &self.prefixes
+    }
+
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.prefixes.mode.is_shared()
     }
 
     /// The name of the primary's `key` on the standby; None if it is not replicated.

@@ -5,7 +5,9 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use super::check::starting_with;
 use super::text;
+use crate::etcd::range::KeyRange;
 
 /// What a person asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +18,34 @@ pub struct Prefixes {
     pub exclude: Vec<Bytes>,
     /// What is named otherwise on the standby.
     pub rewrite: Vec<Rewrite>,
+    pub mode: Mode,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Every key in scope belongs to the stream.
+    #[default]
+    Exclusive,
+    /// Other writers have keys there, too.
+    Shared,
+    /// Shared, and a prefix is a node with the nodes below it: `/a` does not cover `/ab`.
+    ZooKeeper,
+}
+
+impl Mode {
+    #[must_use]
+    pub fn is_shared(self) -> bool {
+        self != Self::Exclusive
+    }
+
+    /// The keys that a prefix covers.
+    pub(super) fn region(self, prefix: &Bytes) -> Vec<KeyRange> {
+        if self != Self::ZooKeeper || prefix == "/" {
+            return vec![starting_with(prefix)];
+        }
+        let below = [prefix.as_ref(), b"/"].concat().into();
+        vec![KeyRange::single(prefix), KeyRange::prefix(&below)]
+    }
 }
 
 /// One prefix in place of another.
@@ -61,6 +91,7 @@ pub fn parse(
         include: all(INCLUDE, include)?,
         exclude: all(EXCLUDE, exclude)?,
         rewrite: rewrites.collect::<Result<_, _>>()?,
+        mode: Mode::Exclusive,
     })
 }
 
@@ -69,8 +100,12 @@ impl Prefixes {
     pub(super) fn canonical(mut self) -> Self {
         for prefixes in [&mut self.include, &mut self.exclude] {
             prefixes.sort();
-            // Whatever begins with a prefix follows it.
-            prefixes.dedup_by(|longer, kept| longer.starts_with(kept));
+            let mut covered: Vec<KeyRange> = Vec::new();
+            prefixes.retain(|prefix| {
+                let is_new = !covered.iter().any(|range| range.contains(prefix));
+                covered.extend(self.mode.region(prefix));
+                is_new
+            });
         }
         self.rewrite.sort();
         self
@@ -85,16 +120,21 @@ impl fmt::Display for Prefixes {
             let options = prefixes.map(move |prefix| (option, prefix));
             options.collect::<Vec<_>>()
         };
-        let mut options = shown(INCLUDE, &self.include);
-        options.extend(shown(EXCLUDE, &self.exclude));
+        let (include, exclude, suffix) = match self.mode {
+            Mode::Exclusive => (INCLUDE, EXCLUDE, ""),
+            Mode::Shared => (INCLUDE, EXCLUDE, " --shared"),
+            Mode::ZooKeeper => ("zookeeper-prefix", "zookeeper-exclude-prefix", ""),
+        };
+        let mut options = shown(include, &self.include);
+        options.extend(shown(exclude, &self.exclude));
         let rewrites = self.rewrite.iter();
         options.extend(rewrites.map(|rewrite| (REWRITE, rewrite.to_string())));
         if options.is_empty() {
-            return f.write_str("every key");
+            return write!(f, "every key{suffix}");
         }
         let options = options.into_iter();
         let words = options.map(|(option, value)| format!("--{option}={}", text::quoted(&value)));
-        f.write_str(&words.collect::<Vec<_>>().join(" "))
+        write!(f, "{}{suffix}", words.collect::<Vec<_>>().join(" "))
     }
 }
 

@@ -342,6 +342,7 @@ fn any_prefixes() -> impl Strategy<Value = Prefixes> {
         prop::collection::vec(rewrite, 0..3),
     )
         .prop_map(|(include, exclude, rewrite)| Prefixes {
+            mode: Mode::Exclusive,
             include,
             exclude,
             rewrite,

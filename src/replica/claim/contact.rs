@@ -33,6 +33,7 @@ pub async fn first_contact<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
 ) -> Result<Contact, ContactError> {
+    standby.set_scope(claim.stream, claim.scope);
     let About { cluster, revision } = standby.about().await.map_err(failed)?;
     if cluster == claim.primary {
         return Err(ContactError::SameCluster(cluster));
@@ -102,6 +103,9 @@ async fn check_nothing_there<S: Standby>(
             time: other.time,
         });
     }
+    if claim.scope.is_shared() {
+        return Ok(());
+    }
     let keys = standby.foreign_keys(KEYS_SHOWN).await.map_err(failed)?;
     if !keys.is_empty() {
         return Err(ContactError::NotEmpty {
@@ -115,14 +119,14 @@ async fn check_nothing_there<S: Standby>(
 
 fn belongs(record: Checkpoint, claim: &Claim<'_>) -> Result<Checkpoint, ContactError> {
     let stream = claim.stream.to_owned();
-    if record.primary != claim.primary {
+    let expected = claim.scope.prefixes();
+    if record.primary != claim.primary && record.scope.mode == expected.mode {
         return Err(ContactError::OtherPrimary {
             stream,
             found: record.primary,
             expected: claim.primary,
         });
     }
-    let expected = claim.scope.prefixes();
     if record.scope != *expected {
         return Err(ContactError::OtherScope {
             stream,

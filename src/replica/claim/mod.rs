@@ -85,7 +85,7 @@ impl<S: Standby> Found<S> {
             Some(held) => Some(load::without_ledger(&options.stream, held, rules)),
             None => Box::pin(load::load(&mut standby, &claim, &contact, rules, stop)).await?,
         };
-        let keeps_revisions = options.revisions == Revisions::Same;
+        let keeps_revisions = options.revisions == Revisions::Same && !options.scope.is_shared();
         Ok(loaded.map(|(checkpoint, held)| Self {
             standby,
             options,
@@ -191,7 +191,7 @@ impl<S: Standby + Leases> Found<S> {
             backlog: Backlog::default(),
             chain_bytes_max: chain::BYTES_MAX,
             ledger,
-            checks: Checks::new(options.check_every),
+            checks: Checks::new(&options),
             doubts: Doubts::default(),
             former: Vec::new(),
             pipeline: pipeline(&options, contact.txn_ops_max, state),

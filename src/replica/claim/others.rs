@@ -1,4 +1,4 @@
-//! The other streams of a standby: no two may write to the same keys of it.
+//! The other streams of a standby: no two may write to the same keys, unless both share them.
 
 use bytes::Bytes;
 
@@ -63,6 +63,9 @@ fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Sharing>
     let StreamRecord::Following(record) = record else {
         return Ok(None);
     };
+    if scope.is_shared() && record.scope.mode.is_shared() {
+        return Ok(None);
+    }
     let theirs = Scope::new(record.scope);
     let theirs = theirs.map_err(|why| ContactError::UnreadableScope {
         stream: stream.to_owned(),

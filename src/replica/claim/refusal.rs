@@ -103,7 +103,8 @@ pub enum ContactError {
     #[error(
         "stream {other:?} writes to the same keys of the standby ({}) as stream {stream:?} is \
          to: did you mean `--stream {other}`? If not, give them scopes that do not meet there \
-         (--include-prefix, --exclude-prefix, --rewrite-prefix). Only if no process runs with \
+         (--include-prefix, --exclude-prefix, --rewrite-prefix), or begin each stream from etcd \
+         with --shared. Only if no process runs with \
          `--stream {other}` any more{}, delete its records: `etcdctl del --prefix -- {}`",
         range_for_people(.shared),
         last_wrote(*.time),

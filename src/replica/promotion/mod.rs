@@ -110,6 +110,7 @@ impl<S: Standby> Promoting<S> {
     ) -> Result<Self, Fatal> {
         let scope = Scope::new(record.checkpoint.scope.clone())
             .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
         let (held, wanted) = (&record.checkpoint, Wanted::Everything);
         let loaded = ledger_of(&mut standby, stream, held, wanted).await?;
@@ -232,7 +233,13 @@ impl<S: Standby> Promoting<S> {
 
     /// Notes that clients may come.
     pub async fn open(&mut self) -> Result<(), writer::Error> {
-        self.note(Step::Open, Vec::new()).await
+        // Shared keys belong to the clients from now on.
+        let copies = self
+            .scope
+            .is_shared()
+            .then(|| reserved::copies(&self.stream));
+        self.note(Step::Open, copies.into_iter().map(Write::Delete).collect())
+            .await
     }
 }
 

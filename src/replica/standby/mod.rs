@@ -8,6 +8,7 @@ mod etcd;
 mod leases;
 mod pages;
 pub(super) mod request;
+pub mod shared;
 
 use std::future::Future;
 
@@ -22,6 +23,7 @@ pub use crate::client::{About, Failure, Granted, Stored};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{Nested, Write};
+use crate::pipeline::scope::Scope;
 
 /// One transaction: if the guard holds, the record and all writes, else nothing.
 #[derive(Clone, Debug, PartialEq)]
@@ -92,12 +94,20 @@ pub struct KeyValue {
 /// The public client API of one etcd cluster, as far as replication needs it. Each call is one
 /// attempt with a deadline; the caller decides what to do about a failure.
 pub trait Standby: Send {
+    /// Says which keys are the stream's, and whether it shares them. Until then all are its own.
+    fn set_scope(&mut self, _stream: &str, _scope: &Scope) {}
+
     /// Tries to apply a transaction, once. A chain goes on from the link that is next, and the
     /// answer is about its last one; after a failure any number of its links may be applied.
     fn write(
         &mut self,
         transaction: &Transaction,
     ) -> impl Future<Output = Result<Answer, Failure>> + Send;
+
+    /// A `--max-request-bytes` for the transaction that was just refused as too large.
+    fn enough_bytes(&self, refused: &Transaction) -> usize {
+        request::enough_bytes(&request::txn(refused, &[]))
+    }
 
     /// Reads one key, linearizably.
     fn read(&mut self, key: &Bytes)

@@ -73,9 +73,52 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     }
 }
 
+/// A write, and the mod revision that its key must have, if any; 0 stands for no key.
+pub(super) type Conditional = (Write, Option<i64>);
+
+/// The request with these operations in the place of the transaction's writes.
+pub(super) fn conditional_txn(
+    transaction: &Transaction,
+    ops: &[Nested<Conditional>],
+) -> TxnRequest {
+    let bare = Transaction {
+        writes: Vec::new(),
+        links: Vec::new(),
+        ..transaction.clone()
+    };
+    let mut request = txn(&bare, &[]);
+    request.success.extend(ops.iter().map(conditional));
+    request
+}
+
+fn conditional(nested: &Nested<Conditional>) -> RequestOp {
+    let (compare, success) = match nested {
+        Nested::Txn(inner) => (Vec::new(), inner.iter().map(conditional).collect()),
+        Nested::Op((write, modified)) => {
+            let op = operation(&Nested::Op(write.clone()));
+            let Some(modified) = modified else {
+                return op;
+            };
+            let key = match write {
+                Write::Put(put) => &put.key,
+                Write::Delete(range) => range.start(),
+            };
+            (
+                vec![equal(key, TargetUnion::ModRevision(*modified))],
+                vec![op],
+            )
+        }
+    };
+    of(Request::RequestTxn(TxnRequest {
+        compare,
+        success,
+        failure: Vec::new(),
+    }))
+}
+
 /// A `--max-request-bytes` that lets the transaction through, in whole KiB.
-pub(in crate::replica) fn enough_bytes(transaction: &Transaction) -> usize {
-    (txn(transaction, &[]).encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
+pub(super) fn enough_bytes(request: &TxnRequest) -> usize {
+    (request.encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
 }
 
 /// About the bytes that a link adds to a chain. Its record is written, and compared by the next.

@@ -279,6 +279,11 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
             "the stream renamed keys (--rewrite-prefix), and there is no way back from that";
         return Err(Fatal::new(Exit::ForeignCheckpoint, message));
     }
+    if was.scope.mode.is_shared() {
+        let message = "the stream shared its keys (--shared), and a way back would take those of the \
+                       other writers along: begin a new stream into an empty cluster instead";
+        return Err(Fatal::new(Exit::ForeignCheckpoint, message));
+    }
     let scope = Scope::new(was.scope.clone());
     scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
 }

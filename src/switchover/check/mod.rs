@@ -12,6 +12,7 @@ mod difference;
 mod quick;
 mod reader;
 mod repair;
+mod shared;
 mod state;
 
 use std::collections::BTreeSet;
@@ -29,8 +30,9 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
-use crate::pipeline::scope::Scope;
+use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::standby::KeyValue;
+use crate::replica::standby::shared::Copies;
 use crate::replica::{Known, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
 
@@ -60,6 +62,8 @@ pub struct Report {
     /// What the primary's revision was then.
     pub latest_revision: i64,
     pub differences: Differences,
+    /// Keys of a shared scope in whose place another writer's key stands.
+    pub shadowed: usize,
     /// Users and roles that differ, in words.
     pub users: Vec<String>,
     /// What the ledger has otherwise than the primary, in words: nothing but a new snapshot mends
@@ -142,6 +146,7 @@ impl Options {
                 show(&report);
             }
         }
+        Box::pin(both.compare_copies(&mut report)).await?;
         drop(both);
         match Box::pin(self.state(quiet)).await {
             Ok(state) => {
@@ -205,9 +210,14 @@ impl<'a> Both<'a> {
         let asked = standby.page_with(&KeyRange::single(&key), &key).await;
         let (_, record) = asked.map_err(Fatal::from)?;
         let checkpoint = decode(record)?;
+        if checkpoint.scope.mode == Mode::ZooKeeper {
+            let message = "this stream follows ZooKeeper: give --zookeeper-servers in the place of --primary-endpoints";
+            return Err(Fatal::new(Exit::Usage, message));
+        }
         must_be_one(&options.primary, Some(checkpoint.primary)).await?;
         let scope = Scope::new(checkpoint.scope)
             .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
         let mut both = Self {
             options,
             primary,

@@ -12,6 +12,7 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::replica::standby::KeyValue;
+use crate::replica::standby::shared::Copies;
 
 /// Bytes wished for in one answer.
 const PAGE_BYTES: usize = 1 << 20;
@@ -25,6 +26,8 @@ pub(super) struct Reader {
     cluster: Cluster,
     limit: i64,
     pace: Pace,
+    /// Read in the place of the keys of a shared scope.
+    pub(super) copies: Option<Copies>,
     /// The cluster's revision at the last answer.
     pub(super) latest: Revision,
 }
@@ -63,6 +66,7 @@ impl Reader {
             limit: FIRST_LIMIT,
             pace: Pace::new(bytes_per_second_max),
             latest: Revision(0),
+            copies: None,
         })
     }
 
@@ -107,6 +111,7 @@ impl Reader {
         range: &KeyRange,
         other: &Bytes,
     ) -> Result<(Page<KeyValue>, Option<Bytes>), Unread> {
+        let (wanted, range) = (range, &self.stored(range));
         let answer = self.ask(async |cluster, limit| {
             let options = GetOptions::new().with_range(range.request_end());
             let txn = Txn::new().and_then([
@@ -124,7 +129,9 @@ impl Reader {
             let found = answer.take_kvs().into_iter().next();
             found.map(|found| found.into_key_value().1.into())
         });
-        let page = answers.next().map_or_else(Page::empty, standby_page);
+        let page = answers
+            .next()
+            .map_or_else(Page::empty, |answer| self.page(wanted, answer));
         self.pace.took(bytes_of(&page)).await;
         Ok((page, other))
     }
@@ -135,6 +142,7 @@ impl Reader {
         range: &KeyRange,
         revision: i64,
     ) -> Result<Page<KeyValue>, Unread> {
+        let (wanted, range) = (range, &self.stored(range));
         let answer = self.ask(async |cluster, limit| {
             let options = GetOptions::new()
                 .with_range(range.request_end())
@@ -142,7 +150,8 @@ impl Reader {
                 .with_limit(limit);
             cluster.get(range.start(), options).await
         });
-        let page = standby_page(answer.await?);
+        let answer = answer.await?;
+        let page = self.page(wanted, answer);
         self.pace.took(bytes_of(&page)).await;
         Ok(page)
     }
@@ -210,14 +219,27 @@ impl Reader {
     pub(super) fn fit_as(&mut self, other: &Self) {
         self.limit = other.limit + 1;
     }
-}
 
-fn standby_page(mut answer: GetResponse) -> Page<KeyValue> {
-    let has_more = answer.more();
-    let keys = answer.take_kvs().into_iter().map(KeyValue::from);
-    Page {
-        keys: keys.collect(),
-        has_more,
+    fn stored(&self, range: &KeyRange) -> KeyRange {
+        self.copies
+            .as_ref()
+            .map_or_else(|| range.clone(), |copies| copies.range(range))
+    }
+
+    fn page(&self, range: &KeyRange, mut answer: GetResponse) -> Page<KeyValue> {
+        let has_more = answer.more();
+        let keys = answer.take_kvs().into_iter().map(KeyValue::from);
+        let keys = keys.map(|kv| match &self.copies {
+            Some(copies) => KeyValue {
+                key: copies.original(range, kv.key),
+                ..kv
+            },
+            None => kv,
+        });
+        Page {
+            keys: keys.collect(),
+            has_more,
+        }
     }
 }
 

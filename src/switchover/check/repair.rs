@@ -4,7 +4,6 @@
 //! Nobody else may: what is right for a key changes with each batch, and only the writer knows what
 //! the standby holds when its own transaction is applied.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Txn, TxnOp};
@@ -18,6 +17,7 @@ use crate::ledger::checkpoint::Holder;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::replica::lock::{self, Lock, Shortcut, lease_of};
+use crate::replica::standby::shared::Copies;
 use crate::replica::standby::{Etcd, Leases, Standby};
 use crate::replica::{Found, Shown};
 use crate::switchover::stream;
@@ -101,7 +101,16 @@ impl Options {
         let mut standby = etcd(&self.standby).await?;
         let (checkpoint, _) = stream::checkpoint(&mut standby, &self.stream).await?;
         let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
-        let standby = standby.for_scope(Arc::clone(&options.scope));
+        let shown = Shown::default();
+        if options.scope.is_shared() {
+            let survey = Copies::of(&self.stream)
+                .survey(standby.cluster(), options.scope.standby_ranges())
+                .await?;
+            shown
+                .neighbours
+                .deleted
+                .send_modify(|keys| keys.extend(survey.vacated));
+        }
         let primary = (checkpoint.primary, Rules::newest());
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Found::search(standby, options, primary, stop, |_| {});
@@ -111,7 +120,7 @@ impl Options {
                            the syncer, which compares a snapshot of the primary with it";
             return Err(Fatal::new(Exit::CannotResume, message));
         }
-        let taking = found.held_by(holder).take(Shown::default(), stop);
+        let taking = found.held_by(holder).take(shown, stop);
         let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
         let primary = Members::new(self.primary.endpoints.clone(), &self.primary.session);
         let mended = Box::pin(replica.mend_all(&primary)).await;

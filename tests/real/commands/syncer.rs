@@ -14,7 +14,21 @@ use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
 const SOON: Duration = Duration::from_secs(30);
 
 /// Files below `tests/real`, a test in each, and the commands that it runs.
-const ELSEWHERE: [(&str, &str, &[&str]); 11] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 13] = [
+    (
+        "e2e/zookeeper/holds.rs",
+        "an_empty_tree_or_another_ensemble_deletes_nothing",
+        &["allow-deletions"],
+    ),
+    (
+        "e2e/zookeeper/zk2etcd.rs",
+        "its_flags_work_and_its_keys_are_adopted",
+        &[
+            "run --zookeeper-servers",
+            "check --zookeeper-servers",
+            "check --repair --take",
+        ],
+    ),
     (
         "e2e/attach.rs",
         "a_learner_is_attached_streams_and_is_detached",

@@ -31,3 +31,4 @@ mod unknown_patch;
 mod upgrade;
 mod users;
 mod voter;
+mod zookeeper;

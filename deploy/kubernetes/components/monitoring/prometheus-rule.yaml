@@ -127,3 +127,19 @@ spec:
           annotations:
             summary: Losing {{ $labels.node }} stops replication, as all replicas run there.
             runbook: replicas-together.md
+
+        - alert: EtcdSyncerDeletionsHeld
+          expr: max by (namespace, job) (etcd_syncer_zookeeper_holding - etcd_syncer_zookeeper_other_tree) == 1
+          labels:
+            severity: critical
+          annotations:
+            summary: Most nodes have vanished from ZooKeeper. Their keys will be deleted unless they return in time.
+            runbook: deletions-held.md
+
+        - alert: EtcdSyncerOtherZooKeeperTree
+          expr: max by (namespace, job) (etcd_syncer_zookeeper_other_tree) == 1
+          labels:
+            severity: critical
+          annotations:
+            summary: ZooKeeper was emptied or restored, or its name leads to another ensemble. No key is deleted.
+            runbook: deletions-held.md

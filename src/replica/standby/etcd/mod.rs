@@ -2,27 +2,34 @@
 
 mod auth;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use etcd_client::proto::{PbTxnOpResponse, PbTxnResponse};
 use etcd_client::{Compare, CompareOp, GetOptions, ResponseHeader, Txn, TxnOp};
 use futures_util::future;
 use futures_util::stream::{self, StreamExt};
 
+use super::shared::{Adoption, Copies};
 use super::{
     About, Answer, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, request,
 };
 use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
+use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
 
 /// A standby reached over the network.
 #[derive(Debug)]
 pub struct Etcd {
     cluster: Cluster,
-    scope: Arc<Scope>,
+    scope: Box<Scope>,
+    /// With a shared scope, these are read and written in the place of its keys.
+    copies: Option<Copies>,
+    adoption: Adoption,
+    txn_ops_max: Option<usize>,
+    /// For the last transaction.
+    enough_bytes: usize,
 }
 
 impl From<etcd_client::KeyValue> for KeyValue {
@@ -52,14 +59,17 @@ impl Etcd {
     pub fn new(cluster: Cluster) -> Self {
         Self {
             cluster,
-            scope: Arc::default(),
+            scope: Box::default(),
+            copies: None,
+            adoption: Adoption::Never,
+            txn_ops_max: None,
+            enough_bytes: 0,
         }
     }
 
-    /// Which keys of it are the stream's; all unless said otherwise.
-    #[must_use]
-    pub fn for_scope(self, scope: Arc<Scope>) -> Self {
-        Self { scope, ..self }
+    /// Holds for the puts from now on.
+    pub fn adopt(&mut self, adoption: Adoption) {
+        self.adoption = adoption;
     }
 
     /// The endpoint in use.
@@ -72,6 +82,45 @@ impl Etcd {
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    async fn request(&mut self, transaction: &Transaction) -> Result<TxnRequest, Failure> {
+        let Some(copies) = self.copies.clone() else {
+            return Ok(request::txn(transaction, self.scope.standby_ranges()));
+        };
+        if !transaction.links.is_empty() {
+            return Err(Failure::TooManyOps("a chain on shared keys".to_owned()));
+        }
+        let limit = match self.txn_ops_max {
+            Some(limit) => limit,
+            None => self.txn_ops_max().await?,
+        };
+        self.txn_ops_max = Some(limit);
+        let ops =
+            Box::pin(copies.operations(&self.cluster, &transaction.writes, self.adoption)).await?;
+        let count = ops.len();
+        // The ledger's records are among them, so its places are free for the conditions.
+        let ops = nest(ops, list_max(limit)).ok_or_else(|| {
+            let enough = enough_txn_ops(count);
+            Failure::TooManyOps(format!(
+                "{count}; --max-txn-ops={enough} on the standby is enough"
+            ))
+        })?;
+        Ok(request::conditional_txn(transaction, &ops))
+    }
+
+    /// Where the stream keeps the keys of a range.
+    fn stored(&self, range: &KeyRange) -> KeyRange {
+        self.copies
+            .as_ref()
+            .map_or_else(|| range.clone(), |copies| copies.range(range))
+    }
+
+    fn named(&self, range: &KeyRange, stored: Bytes) -> Bytes {
+        match &self.copies {
+            Some(copies) => copies.original(range, stored),
+            None => stored,
+        }
     }
 
     async fn takes_txn_ops(&self, count: usize) -> Result<bool, Failure> {
@@ -104,8 +153,18 @@ fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
 }
 
 impl Standby for Etcd {
+    fn set_scope(&mut self, stream: &str, scope: &Scope) {
+        self.copies = scope.is_shared().then(|| Copies::of(stream));
+        *self.scope = scope.clone();
+    }
+
+    fn enough_bytes(&self, _refused: &Transaction) -> usize {
+        self.enough_bytes
+    }
+
     async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
-        let request = request::txn(transaction, self.scope.standby_ranges());
+        let request = self.request(transaction).await?;
+        self.enough_bytes = request::enough_bytes(&request);
         let request = &request::Encoded::from(request);
         let links = transaction.links.len();
         // One copy for each revision: in whatever order they arrive, each does the next one.
@@ -133,7 +192,8 @@ impl Standby for Etcd {
         range: &KeyRange,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Failure> {
-        let (key, options) = (range.start(), up_to(range, limit));
+        let stored = self.stored(range);
+        let (key, options) = (stored.start(), up_to(&stored, limit));
         let mut response = match limit {
             1 => self.cluster.get_large(key, options).await?,
             _ => self.cluster.get(key, options).await?,
@@ -142,6 +202,10 @@ impl Standby for Etcd {
             .take_kvs()
             .into_iter()
             .map(KeyValue::from)
+            .map(|kv| KeyValue {
+                key: self.named(range, kv.key),
+                ..kv
+            })
             .collect())
     }
 
@@ -150,11 +214,12 @@ impl Standby for Etcd {
         range: &KeyRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, [Revision; 2])>, Failure> {
-        let options = up_to(range, limit).with_keys_only();
-        let mut response = self.cluster.get_large(range.start(), options).await?;
+        let stored = self.stored(range);
+        let options = up_to(&stored, limit).with_keys_only();
+        let mut response = self.cluster.get_large(stored.start(), options).await?;
         let found = response.take_kvs().into_iter().map(|kv| {
             let revisions = [kv.create_revision(), kv.mod_revision()].map(Revision);
-            (kv.into_key_value().0.into(), revisions)
+            (self.named(range, kv.into_key_value().0.into()), revisions)
         });
         Ok(found.collect())
     }

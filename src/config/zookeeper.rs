@@ -1,0 +1,297 @@
+//! Options of a ZooKeeper source. Names and defaults are those of zk2etcd, where it has them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Error;
+use super::login::{self, ZOOKEEPER_PASSWORD};
+use super::protection::Protection;
+use super::units::period;
+use crate::etcd::secret::Credentials;
+use crate::pipeline::scope::{Mode, Prefixes, Scope};
+use crate::tls::{self, Link, MinVersion, Target};
+use crate::zookeeper::client::Ensemble;
+use crate::zookeeper::{Settings, path};
+
+const PORT: u16 = 2181;
+/// ZooKeeper's own nodes.
+const INTERNAL: &[u8] = b"/zookeeper";
+
+/// How to reach the ensemble, and which nodes are meant.
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "ZooKeeper")]
+pub struct EnsembleArgs {
+    /// Servers of a ZooKeeper ensemble that takes the place of the primary, separated by commas. A
+    /// chroot may follow the last one, as in zk1:2181,zk2:2181/prod.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ZOOKEEPER_SERVERS",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,.."
+    )]
+    zookeeper_servers: Vec<String>,
+
+    /// Nodes to copy, each with all nodes below it. A stream keeps the prefixes that it began with.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ZOOKEEPER_PREFIX",
+        default_value = "/dubbo",
+        value_delimiter = ',',
+        value_name = "PATH,.."
+    )]
+    zookeeper_prefix: Vec<String>,
+
+    /// Nodes to leave out, each with all nodes below it; an empty value for none.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ZOOKEEPER_EXCLUDE_PREFIX",
+        default_value = "/dubbo/config",
+        value_delimiter = ',',
+        value_name = "PATH,.."
+    )]
+    zookeeper_exclude_prefix: Vec<String>,
+
+    /// User for a digest login.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_USER", value_name = "NAME")]
+    zookeeper_user: Option<String>,
+
+    /// File with that user's password, which may also be in ETCD_SYNCER_ZOOKEEPER_PASSWORD.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_PASSWORD_FILE", value_name = "FILE")]
+    zookeeper_password_file: Option<PathBuf>,
+
+    /// CAs that sign the certificates of the servers. Turns TLS on.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_CACERT", value_name = "FILE")]
+    zookeeper_cacert: Option<PathBuf>,
+
+    /// Certificate to show to the servers.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_CERT", value_name = "FILE")]
+    zookeeper_cert: Option<PathBuf>,
+
+    /// Key of that certificate.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_KEY", value_name = "FILE")]
+    zookeeper_key: Option<PathBuf>,
+
+    /// Host that the servers' certificates are for. [default: the one in the address]
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_SERVER_NAME", value_name = "HOST")]
+    zookeeper_server_name: Option<String>,
+
+    /// Use TLS without verifying the servers' certificates.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_INSECURE_SKIP_TLS_VERIFY")]
+    zookeeper_insecure_skip_tls_verify: bool,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "ZooKeeper")]
+pub(super) struct ZooKeeperArgs {
+    #[command(flatten)]
+    pub(super) ensemble: EnsembleArgs,
+
+    /// How long deletions are held back when more than half of the nodes vanish within a minute; 0s
+    /// for not at all.
+    #[arg(long, env = "ETCD_SYNCER_HOLD_DELETIONS", default_value = "10m", value_parser = period, value_name = "TIME")]
+    hold_deletions: Duration,
+
+    /// How often the whole tree is compared, besides after each new connection; 0s for never.
+    #[arg(long, env = "ETCD_SYNCER_FULLSYNC_INTERVAL", default_value = "5m", value_parser = period, value_name = "TIME")]
+    fullsync_interval: Duration,
+
+    /// Log the path of each node that is copied or deleted.
+    #[arg(long, env = "ETCD_SYNCER_ENABLE_EVENT_LOG")]
+    enable_event_log: bool,
+}
+
+impl ZooKeeperArgs {
+    /// Replaces the scope. `for_etcd`: the options of an etcd primary, and whether each is given.
+    pub(super) fn check(
+        self,
+        for_etcd: &[(&'static str, bool)],
+        scope: &mut Arc<Scope>,
+        min_version: MinVersion,
+    ) -> Result<Settings, Error> {
+        if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
+            return Err(Error::NotForZooKeeper(
+                option,
+                "give each source its own process and --stream",
+            ));
+        }
+        let Prefixes {
+            include,
+            exclude,
+            rewrite,
+            ..
+        } = scope.prefixes();
+        for (option, count, remedy) in [
+            ("include-prefix", include.len(), "use --zookeeper-prefix"),
+            (
+                "exclude-prefix",
+                exclude.len(),
+                "use --zookeeper-exclude-prefix",
+            ),
+            (
+                "rewrite-prefix",
+                rewrite.len(),
+                "a key is the path of its node, below a chroot",
+            ),
+        ] {
+            if count > 0 {
+                return Err(Error::NotForZooKeeper(option, remedy));
+            }
+        }
+        let ensemble = self.ensemble.check(min_version)?;
+        *scope = Arc::new(self.ensemble.scope(&ensemble.chroot)?);
+        Ok(Settings {
+            ensemble,
+            hold_deletions: self.hold_deletions,
+            compare_every: self.fullsync_interval,
+            logs_events: self.enable_event_log,
+        })
+    }
+}
+
+impl EnsembleArgs {
+    #[must_use]
+    pub fn is_given(&self) -> bool {
+        listed(&self.zookeeper_servers).next().is_some()
+    }
+
+    pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, Error> {
+        let protection = Protection {
+            link: Link::ZooKeeper,
+            cert: self.zookeeper_cert.clone(),
+            key: self.zookeeper_key.clone(),
+            trusted_ca: self.zookeeper_cacert.clone(),
+            skip_verify: self.zookeeper_insecure_skip_tls_verify,
+            min_version,
+        };
+        let protected = protection.given().map(|_| "ZooKeeper".to_owned());
+        let (servers, chroot) = servers(&self.zookeeper_servers, protected.is_some())?;
+        let tls = protection.load(protected.as_ref(), |settings| tls::Settings {
+            server_name: self.zookeeper_server_name.clone(),
+            ..settings
+        })?;
+        let password = login::password(self.zookeeper_password_file.clone(), ZOOKEEPER_PASSWORD)?;
+        let needs = |given: &str, other| Err(Error::TlsNeeds(given.to_owned(), other));
+        let login = match (self.zookeeper_user.clone(), password.map(|it| it.secret)) {
+            (Some(name), Some(password)) => Some(Credentials { name, password }),
+            (Some(_), None) => return needs("--zookeeper-user", "--zookeeper-password-file"),
+            (None, Some(_)) => return needs("a password for ZooKeeper", "--zookeeper-user"),
+            (None, None) => None,
+        };
+        Ok(Ensemble {
+            servers,
+            chroot,
+            tls,
+            login,
+        })
+    }
+
+    fn scope(&self, chroot: &Bytes) -> Result<Scope, Error> {
+        let include = paths("zookeeper-prefix", &self.zookeeper_prefix)?;
+        let mut exclude = paths("zookeeper-exclude-prefix", &self.zookeeper_exclude_prefix)?;
+        if chroot.is_empty() {
+            exclude.push(Bytes::from_static(INTERNAL));
+        }
+        let is_below =
+            |roots: &[Bytes], node: &Bytes| roots.iter().any(|root| path::is_within(root, node));
+        if include.is_empty() {
+            return Err(wrong("zookeeper-prefix", "", "name a node, or / for all"));
+        }
+        if let Some(root) = include.iter().find(|root| is_below(&exclude, root)) {
+            let why = "it is left out by --zookeeper-exclude-prefix (/dubbo/config by default), or \
+                       is ZooKeeper's own";
+            return Err(wrong(
+                "zookeeper-prefix",
+                &String::from_utf8_lossy(root),
+                why,
+            ));
+        }
+        exclude.retain(|node| is_below(&include, node));
+        Ok(Scope::new(Prefixes {
+            include,
+            exclude,
+            rewrite: Vec::new(),
+            mode: Mode::ZooKeeper,
+        })?)
+    }
+}
+
+fn wrong(option: &'static str, value: &str, why: &'static str) -> Error {
+    let value = value.to_owned();
+    Error::Value { option, value, why }
+}
+
+fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
+    texts
+        .iter()
+        .map(|text| text.trim())
+        .filter(|text| !text.is_empty())
+}
+
+fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, Error> {
+    let parse = |text| path::parse(text).map_err(|why| wrong(option, text, why));
+    listed(texts).map(parse).collect()
+}
+
+/// Reads ZooKeeper's connect string: the servers, and the chroot.
+fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), Error> {
+    const FORM: &str = "write HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
+    let wrong = |text: &str, why| wrong("zookeeper-servers", text, why);
+    let all = listed(texts).collect::<Vec<_>>().join(",");
+    if all.contains(['@', '?']) {
+        let why = "list the servers only; a login goes into --zookeeper-user and --zookeeper-password-file";
+        return Err(wrong("(not shown)", why));
+    }
+    let (hosts, chroot) = all.split_at(all.find('/').unwrap_or(all.len()));
+    let chroot = match chroot {
+        "" | "/" => Bytes::new(),
+        _ if chroot.starts_with("//") || chroot.contains(',') => return Err(wrong(&all, FORM)),
+        _ => path::parse(chroot).map_err(|why| wrong(chroot, why))?,
+    };
+    let scheme = if is_tls { "https" } else { "http" };
+    let servers = hosts.split(',').map(|host| {
+        let url = match host.contains(':') && !host.ends_with(']') {
+            true => format!("{scheme}://{host}"),
+            false => format!("{scheme}://{host}:{PORT}"),
+        };
+        Target::parse(&url).map_err(|_| wrong(host, FORM))
+    });
+    Ok((servers.collect::<Result<_, _>>()?, chroot))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connect_strings_are_read() {
+        let read = |text: &str| {
+            servers(
+                &text.split(',').map(str::to_owned).collect::<Vec<_>>(),
+                false,
+            )
+        };
+        let (found, chroot) = read("a, b:1,[::1]/prod/").unwrap();
+        let found: Vec<_> = found.iter().map(Target::authority).collect();
+        assert_eq!(
+            (found, chroot),
+            (vec!["a:2181", "b:1", "[::1]:2181"], "/prod".into())
+        );
+        for bad in [
+            "zookeeper://a:1",
+            "a/x,b/x",
+            "a:x",
+            "/x",
+            "a b",
+            "u:secret@a",
+            "a?password=secret",
+        ] {
+            assert!(
+                !read(bad).unwrap_err().to_string().contains("secret"),
+                "{bad}"
+            );
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The writes that only a stream with a shared scope makes. IO.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::leased::Attaching;
+use super::standby::{Leases, Standby};
+use super::{Error, Replica, WriteError};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
+use crate::ledger::checkpoint::Phase;
+use crate::pipeline::plan::Write;
+
+const KEYS_AT_ONCE: usize = 500;
+
+impl<S: Standby + Leases> Replica<S> {
+    /// Puts the stream's keys back that other writers have deleted.
+    pub(super) async fn put_back_deleted(&mut self) -> Result<(), Error> {
+        let deleted = self.shown.neighbours.deleted.send_replace([].into());
+        let is_ours = |name: &Bytes| {
+            let key = self.options.scope.to_primary(name);
+            key.is_some_and(|key| self.state().key(&key).is_some())
+        };
+        let ours = deleted.into_iter().filter(is_ours).collect();
+        self.put_back(ours).await
+    }
+
+    /// Writes keys again from their copies, where no other writer's key is in the way.
+    pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), Error> {
+        for some in keys.chunks(KEYS_AT_ONCE) {
+            // A key without a copy is skipped: its batch is still to come.
+            let mut puts =
+                Attaching::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
+            while let Some(writes) = puts.next_puts() {
+                puts.settle(match Box::pin(self.repair(writes)).await {
+                    Err(Error::Standby(refused @ WriteError::Refused(_))) => Err(refused),
+                    written => Ok(written?),
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes all shared keys of the stream. Each needs a condition of its own, so one transaction
+    /// may not hold them.
+    pub(super) async fn withdraw_all(&mut self) -> Result<(), Error> {
+        let scope = Arc::clone(&self.options.scope);
+        if !scope.is_shared() {
+            return Ok(());
+        }
+        for range in scope.standby_ranges() {
+            loop {
+                let page = self.writer.revisions(range, KEYS_AT_ONCE).await?;
+                if page.is_empty() {
+                    break;
+                }
+                self.checkpoint.phase = Phase::BY_CONTENT;
+                let deletes = page
+                    .iter()
+                    .map(|(key, _)| Write::Delete(KeyRange::single(key)))
+                    .collect();
+                Box::pin(self.repair(deletes)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Lets a stream share its keys with other writers. IO.
+//!
+//! Such a stream keeps a private copy of each key under the reserved prefix. The layers above read
+//! and write only the copies, so they see a standby of their own. This layer adds the key itself
+//! to each transaction, on a condition:
+//!
+//! ```text
+//! put copy/K;  if K is unchanged since we found it absent or ours: put K
+//! del copy/K;  if K is unchanged since we found it ours:           del K
+//! ```
+//!
+//! A key is ours if it has the mod revision of its copy, which only our transactions bring about.
+//! The copy holds the value, too. So a key that another writer deletes is put back without the
+//! source, and entries that depend on a value never see a foreign one.
+
+mod neighbours;
+mod read;
+mod rule;
+
+use bytes::Bytes;
+
+pub use neighbours::{Neighbours, Sample, Survey};
+pub use read::{Detail, Pairs, stream_names};
+pub use rule::{Copies, Pair, Standing, Version};
+
+use super::request::Conditional;
+use crate::client::{Cluster, Failure};
+use crate::pipeline::plan::{Nested, Put, Write};
+use crate::pipeline::resolve::Value;
+use rule::is_reserved;
+
+/// The keys that a put takes over, among those without a lease that no stream owns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Adoption {
+    #[default]
+    Never,
+    SameValue,
+    AnyValue,
+}
+
+impl Copies {
+    /// Reads the keys that these writes touch, and returns the operations that obey the rule.
+    pub(super) async fn operations(
+        &self,
+        cluster: &Cluster,
+        writes: &[Nested<Write>],
+        adoption: Adoption,
+    ) -> Result<Vec<Conditional>, Failure> {
+        let (mut ops, mut puts, mut deletes, mut ranges) = (vec![], vec![], vec![], vec![]);
+        for write in flattened(writes) {
+            ops.push(self.write(write));
+            match write {
+                Write::Put(put) if !is_reserved(&put.key) => puts.push(put),
+                Write::Delete(range) if !is_reserved(range.start()) => match range.as_single() {
+                    Some(key) => deletes.push(key.clone()),
+                    None => ranges.push(range.clone()),
+                },
+                Write::Put(_) | Write::Delete(_) => {}
+            }
+        }
+        let keys: Vec<Bytes> = puts
+            .iter()
+            .map(|put| &put.key)
+            .chain(&deletes)
+            .cloned()
+            .collect();
+        let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
+        ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
+        let delete = |key: Bytes, pair: Pair| ops.extend(pair.delete(&key));
+        self.scan(cluster, &ranges, Detail::Revisions, delete)
+            .await?;
+
+        let restored = select(&puts, &pairs, |put, standing| {
+            put.value == Value::Kept && standing == Standing::Vacated
+        });
+        let contested = select(&puts, &pairs, |_, standing| match adoption {
+            Adoption::Never => false,
+            Adoption::SameValue => standing == Standing::Foreign,
+            Adoption::AnyValue => matches!(standing, Standing::Foreign | Standing::Shadowed),
+        });
+        pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
+        let unclaimed = self.unclaimed(cluster, &contested).await?;
+        for put in puts {
+            let is_same = |key: &Version| put.value == Value::Given(key.value.clone());
+            let adopted = unclaimed.get(&put.key).filter(|pair| {
+                adoption == Adoption::AnyValue || pair.public.as_ref().is_some_and(is_same)
+            });
+            let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
+            ops.extend(pair.put(put, adopted.is_some()));
+        }
+        Ok(ops)
+    }
+}
+
+fn select(puts: &[&Put], pairs: &Pairs, is_wanted: impl Fn(&Put, Standing) -> bool) -> Vec<Bytes> {
+    let wanted = puts.iter().filter(|put| {
+        let pair = pairs.get(&put.key);
+        pair.is_some_and(|pair| is_wanted(put, pair.standing()))
+    });
+    wanted.map(|put| put.key.clone()).collect()
+}
+
+fn flattened(writes: &[Nested<Write>]) -> Vec<&Write> {
+    let inner = writes.iter().flat_map(|write| match write {
+        Nested::Op(write) => vec![write],
+        Nested::Txn(writes) => flattened(writes),
+    });
+    inner.collect()
+}

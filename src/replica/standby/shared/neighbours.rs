@@ -1,0 +1,169 @@
+//! Observes the other writers in a shared scope: counts their keys, and notices deletions. IO.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
+use futures_util::future::try_join_all;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::{Copies, Detail, Standing};
+use crate::client::{Cluster, Failure};
+use crate::etcd::plural::counted;
+use crate::etcd::range::KeyRange;
+
+const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The pause after a survey, as a multiple of its duration.
+const SURVEY_PAUSE_FACTOR: u32 = 100;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A halted stream collects no more; a survey finds the rest.
+const DELETED_MAX: usize = 200_000;
+const NAMES_SHOWN: usize = 3;
+const NAME_CHARS_SHOWN: usize = 100;
+
+/// A number of keys, and the names of the first ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sample {
+    pub count: u64,
+    names: Vec<String>,
+}
+
+impl Sample {
+    pub fn of<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Self {
+        let name = |key: &Bytes| {
+            let name = String::from_utf8_lossy(key).escape_debug().to_string();
+            match name.char_indices().nth(NAME_CHARS_SHOWN) {
+                Some((end, _)) => format!("{}..", name.split_at(end).0),
+                None => name,
+            }
+        };
+        Self {
+            count: keys.len() as u64,
+            names: keys.take(NAMES_SHOWN).map(name).collect(),
+        }
+    }
+}
+
+impl fmt::Display for Sample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (keys, names) = (counted(self.count, "key"), self.names.join(", "));
+        match self.count {
+            0 => f.write_str(&keys),
+            count if count > NAMES_SHOWN as u64 => write!(f, "{keys} ({names}, ..)"),
+            _ => write!(f, "{keys} ({names})"),
+        }
+    }
+}
+
+/// The keys in a scope that are not the stream's, by their [`Standing`].
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub vacated: Vec<Bytes>,
+    pub shadowed: Vec<Bytes>,
+    pub foreign: Vec<Bytes>,
+}
+
+impl Copies {
+    pub async fn survey(&self, cluster: &Cluster, scope: &[KeyRange]) -> Result<Survey, Failure> {
+        let mut survey = Survey::default();
+        let scan = self.scan(cluster, scope, Detail::Revisions, |key, pair| {
+            match pair.standing() {
+                Standing::Vacated => survey.vacated.push(key),
+                Standing::Shadowed => survey.shadowed.push(key),
+                Standing::Foreign => survey.foreign.push(key),
+                Standing::Absent | Standing::Ours => {}
+            }
+        });
+        scan.await?;
+        Ok(survey)
+    }
+}
+
+/// The findings of [`Self::observe`]. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Neighbours {
+    /// The foreign and the shadowed keys at the last survey.
+    pub counted: watch::Sender<Option<(Sample, Sample)>>,
+    /// Keys that were deleted, by any writer. The replica takes them and puts its own back.
+    pub deleted: watch::Sender<BTreeSet<Bytes>>,
+}
+
+impl Neighbours {
+    /// Runs until it is dropped.
+    pub async fn observe(
+        &self,
+        cluster: &Cluster,
+        copies: &Copies,
+        scope: &[KeyRange],
+    ) -> Infallible {
+        let mut is_first = true;
+        loop {
+            let Err(failure) = Box::pin(self.try_observe(cluster, copies, scope)).await;
+            if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
+                tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
+            }
+            cluster.leave_endpoint();
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// The watches come first, so the survey covers all deletions before them.
+    async fn try_observe(
+        &self,
+        cluster: &Cluster,
+        copies: &Copies,
+        scope: &[KeyRange],
+    ) -> Result<Infallible, Failure> {
+        // This also logs in, which a watch does not ask for.
+        let revision = cluster.about().await?.revision;
+        let mut watches = Vec::new();
+        for range in scope {
+            let opening = cluster.call(|mut to| async move {
+                let options = WatchOptions::new()
+                    .with_range(range.request_end())
+                    .with_start_revision(revision + 1)
+                    .with_filters([WatchFilterType::NoPut])
+                    .with_fragment();
+                to.client.watch(range.start().as_ref(), Some(options)).await
+            });
+            watches.push(self.collect(opening.await?));
+        }
+        let surveys = async {
+            loop {
+                let began = Instant::now();
+                let survey = copies.survey(cluster, scope).await?;
+                let [foreign, shadowed] =
+                    [survey.foreign, survey.shadowed].map(|keys| Sample::of(keys.iter()));
+                self.counted.send_replace(Some((foreign, shadowed)));
+                self.deleted.send_modify(|keys| keys.extend(survey.vacated));
+                let pause = began.elapsed() * SURVEY_PAUSE_FACTOR;
+                sleep(pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX)).await;
+            }
+        };
+        tokio::select! {
+            failed = surveys => failed,
+            Err(failure) = try_join_all(watches) => Err(failure),
+        }
+    }
+
+    async fn collect(&self, mut watch: WatchStream) -> Result<Infallible, Failure> {
+        loop {
+            let response = watch.message().await.map_err(|error| Failure::of(&error))?;
+            let response = response.ok_or_else(|| Failure::Unknown("watch closed".to_owned()))?;
+            if response.canceled() {
+                let reason = format!("watch cancelled: {}", response.cancel_reason());
+                return Err(Failure::Unknown(reason));
+            }
+            let keys = response.events().iter().filter_map(|event| event.kv());
+            self.deleted.send_modify(|deleted| {
+                let room = DELETED_MAX.saturating_sub(deleted.len());
+                deleted.extend(keys.take(room).map(|kv| Bytes::copy_from_slice(kv.key())));
+            });
+        }
+    }
+}

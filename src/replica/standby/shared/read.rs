@@ -1,0 +1,174 @@
+//! Reads keys together with a stream's copies of them. IO.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use etcd_client::proto::PbTxnOpResponse;
+use etcd_client::{GetOptions, Txn, TxnOp};
+use futures_util::future::try_join_all;
+
+use super::rule::{Copies, Pair, Standing, Version};
+use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::reserved;
+
+/// Fits etcd's default `--max-txn-ops`. A nested transaction would go through the log.
+const KEYS_AT_ONCE: usize = 64;
+const REQUESTS_AT_ONCE: usize = 16;
+
+pub type Pairs = BTreeMap<Bytes, Pair>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    Revisions,
+    Values,
+}
+
+impl Copies {
+    /// The pairs of these keys; those that are absent on both sides are left out.
+    pub async fn pairs(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+        detail: Detail,
+    ) -> Result<Pairs, Failure> {
+        let ranges: Vec<KeyRange> = keys.iter().map(KeyRange::single).collect();
+        let (mut pairs, mut rest, mut size) = (Pairs::new(), ranges.as_slice(), KEYS_AT_ONCE);
+        while !rest.is_empty() {
+            let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
+            let reads: Vec<_> = now
+                .chunks(size)
+                .map(|some| self.read(cluster, some, detail))
+                .collect();
+            match try_join_all(reads).await {
+                Ok(found) => {
+                    pairs.extend(found.into_iter().flat_map(|(pairs, _)| pairs));
+                    rest = later;
+                }
+                Err(Failure::TooManyOps(_) | Failure::TooLarge(_)) if size > 1 => size /= 2,
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Visits the pairs in these ranges in order, a page at a time.
+    pub async fn scan(
+        &self,
+        cluster: &Cluster,
+        ranges: &[KeyRange],
+        detail: Detail,
+        mut visit: impl FnMut(Bytes, Pair),
+    ) -> Result<(), Failure> {
+        for range in ranges {
+            let mut rest = Some(range.clone());
+            while let Some(range) = rest {
+                let (pairs, last) = self
+                    .read(cluster, std::slice::from_ref(&range), detail)
+                    .await?;
+                for (key, pair) in pairs {
+                    if last.as_ref().is_none_or(|last| key <= *last) {
+                        visit(key, pair);
+                    }
+                }
+                rest = last.and_then(|last| range.after(&last));
+            }
+        }
+        Ok(())
+    }
+
+    /// One transaction. If a side has more keys, also returns the last key known on both sides.
+    async fn read(
+        &self,
+        cluster: &Cluster,
+        ranges: &[KeyRange],
+        detail: Detail,
+    ) -> Result<(Pairs, Option<Bytes>), Failure> {
+        let get = |range: &KeyRange| {
+            let options = GetOptions::new().with_range(range.request_end());
+            let options = match detail {
+                Detail::Revisions => options.with_keys_only().with_limit(4_000),
+                Detail::Values => options.with_limit(250),
+            };
+            TxnOp::get(range.start().as_ref(), Some(options))
+        };
+        let gets = ranges
+            .iter()
+            .flat_map(|range| [get(range), get(&self.range(range))]);
+        let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
+        let mut responses = Box::pin(cluster.txn(&txn)).await?.0.responses.into_iter();
+        let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
+        for (range, is_copy) in ranges
+            .iter()
+            .flat_map(|range| [(range, false), (range, true)])
+        {
+            let response = responses.next().and_then(|op| op.response);
+            let Some(PbTxnOpResponse::ResponseRange(page)) = response else {
+                return Err(Failure::Unknown("a response without its keys".to_owned()));
+            };
+            let mut last = None;
+            for kv in page.kvs {
+                let key = last.insert(self.original(range, kv.key.into()));
+                let pair = pairs.entry(key.clone()).or_default();
+                let side = if is_copy {
+                    &mut pair.copy
+                } else {
+                    &mut pair.public
+                };
+                *side = Some(Version {
+                    modified: kv.mod_revision,
+                    value: kv.value.into(),
+                    lease: LeaseId(kv.lease),
+                });
+            }
+            ends.extend(last.filter(|_| page.more));
+        }
+        Ok((pairs, ends.into_iter().min()))
+    }
+
+    /// The pairs of those keys that no lease and no stream will ever delete, with their values.
+    pub async fn unclaimed(&self, cluster: &Cluster, keys: &[Bytes]) -> Result<Pairs, Failure> {
+        let mut pairs = self.pairs(cluster, keys, Detail::Values).await?;
+        pairs.retain(|_, pair| {
+            pair.public
+                .as_ref()
+                .is_some_and(|key| key.lease == LeaseId(0))
+        });
+        if pairs.is_empty() {
+            return Ok(pairs);
+        }
+        let keys: Vec<Bytes> = pairs.keys().cloned().collect();
+        for stream in stream_names(cluster).await? {
+            for (key, theirs) in Self::of(&stream)
+                .pairs(cluster, &keys, Detail::Revisions)
+                .await?
+            {
+                if theirs.standing() == Standing::Ours {
+                    pairs.remove(&key);
+                }
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+/// The streams that have records in a standby.
+pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
+    let (mut names, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
+    let first = GetOptions::new()
+        .with_range(reserved::range().request_end())
+        .with_keys_only()
+        .with_limit(1);
+    while let Some(found) = standby.get(&from, first.clone()).await?.kvs().first() {
+        from = match reserved::stream_of(found.key()) {
+            Some(name) => {
+                names.push(name.to_owned());
+                // Skips its ledger: `0` is the byte after `/`.
+                format!("{}{name}0", reserved::PREFIX).into_bytes()
+            }
+            None => [found.key(), b"\0"].concat(),
+        };
+    }
+    Ok(names)
+}

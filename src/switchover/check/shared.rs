@@ -1,0 +1,38 @@
+//! In a shared scope the primary is compared with the stream's copies. This compares those with
+//! the keys that clients see. IO.
+
+use std::time::Duration;
+
+use super::{Both, Kind, Report};
+use crate::client::Wait;
+use crate::exit::Fatal;
+use crate::replica::standby::shared::{Detail, Standing};
+
+const PUT_BACK_WITHIN: Duration = Duration::from_secs(3);
+
+impl Both<'_> {
+    pub(super) async fn compare_copies(&self, report: &mut Report) -> Result<(), Fatal> {
+        let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
+            return Ok(());
+        };
+        let survey = copies.survey(cluster, self.scope.standby_ranges()).await?;
+        report.shadowed = survey.shadowed.len();
+        let (mut vacated, mut wait) = (survey.vacated, Wait::new(PUT_BACK_WITHIN));
+        while !vacated.is_empty()
+            && wait
+                .again("deleted keys", &"a running syncer puts them back")
+                .await
+        {
+            let pairs = copies.pairs(cluster, &vacated, Detail::Revisions).await?;
+            vacated.retain(|key| {
+                pairs
+                    .get(key)
+                    .is_some_and(|it| it.standing() == Standing::Vacated)
+            });
+        }
+        for key in &vacated {
+            report.differences.note(Kind::Missing, key);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,391 @@
+//! ZooKeeper's client protocol, as far as a reader needs it. Pure.
+//!
+//! A frame is a length and a record. Numbers are big-endian; a string, a buffer and a list begin
+//! with their length, which is -1 for null.
+//!
+//! # Source
+//! ZooKeeper `zookeeper-jute/src/main/resources/zookeeper.jute`, `ZooDefs.OpCode`.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+
+use crate::etcd::secret::Credentials;
+
+const GET_DATA: i32 = 4;
+const GET_CHILDREN: i32 = 8;
+const SYNC: i32 = 9;
+const PING: i32 = 11;
+const MULTI_READ: i32 = 22;
+const AUTH: i32 = 100;
+const ADD_WATCH: i32 = 106;
+const CLOSE: i32 = -11;
+const FAILED: i32 = -1;
+
+const EVENT_XID: i32 = -1;
+const PING_XID: i32 = -2;
+const AUTH_XID: i32 = -4;
+
+const PERSISTENT_RECURSIVE: i32 = 1;
+
+pub const UNIMPLEMENTED: i32 = -6;
+pub const NO_NODE: i32 = -101;
+pub const NO_AUTH: i32 = -102;
+
+/// A response that cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadResponse {
+    #[error("not a ZooKeeper response; name the client port, usually 2181")]
+    Malformed,
+    #[error("the server requires a SASL login, which is not supported")]
+    NeedsSasl,
+    #[error("the server denies access; check --zookeeper-user and its password")]
+    Denied,
+    #[error("the server responds with error {0}")]
+    Code(i32),
+}
+
+impl BadResponse {
+    fn of(code: i32) -> Self {
+        match code {
+            -124 => Self::NeedsSasl,
+            NO_AUTH | -115 => Self::Denied,
+            _ => Self::Code(code),
+        }
+    }
+}
+
+impl From<bytes::TryGetError> for BadResponse {
+    fn from(_: bytes::TryGetError) -> Self {
+        Self::Malformed
+    }
+}
+
+/// A request, built field by field. It has no `Debug`: a login holds a password.
+#[derive(Clone)]
+#[must_use]
+pub struct Request {
+    op: i32,
+    body: Vec<u8>,
+}
+
+impl Request {
+    pub fn new(op: i32) -> Self {
+        let body = Vec::new();
+        Self { op, body }
+    }
+
+    pub fn int(mut self, number: i32) -> Self {
+        self.body.put_i32(number);
+        self
+    }
+
+    fn long(mut self, number: i64) -> Self {
+        self.body.put_i64(number);
+        self
+    }
+
+    fn flag(mut self, flag: bool) -> Self {
+        self.body.push(flag.into());
+        self
+    }
+
+    pub fn bytes(mut self, bytes: &[u8]) -> Self {
+        self.body.put_i32(length(bytes.len()));
+        self.body.extend_from_slice(bytes);
+        self
+    }
+
+    /// Several operations in one request.
+    pub fn multi(op: i32, parts: impl IntoIterator<Item = Self>) -> Self {
+        let all = parts.into_iter().fold(Self::new(op), |all, part| {
+            let mut all = all.int(part.op).flag(false).int(-1);
+            all.body.extend(part.body);
+            all
+        });
+        all.int(-1).flag(true).int(-1)
+    }
+
+    pub(super) fn multi_read(reads: impl IntoIterator<Item = Self>) -> Self {
+        Self::multi(MULTI_READ, reads)
+    }
+
+    /// `watch` asks for one event at the next change.
+    pub fn read(aspect: Aspect, path: &[u8], watch: bool) -> Self {
+        Self::new(aspect.op()).bytes(path).flag(watch)
+    }
+
+    pub fn sync() -> Self {
+        Self::new(SYNC).bytes(b"/")
+    }
+
+    pub(super) fn add_watch(path: &[u8]) -> Self {
+        Self::new(ADD_WATCH).bytes(path).int(PERSISTENT_RECURSIVE)
+    }
+
+    pub fn login(user: &Credentials) -> Self {
+        let login = [user.name.as_bytes(), b":", user.password.expose()].concat();
+        Self::new(AUTH).int(0).bytes(b"digest").bytes(&login)
+    }
+
+    pub(super) fn ping() -> Self {
+        Self::new(PING)
+    }
+
+    pub(super) fn close() -> Self {
+        Self::new(CLOSE)
+    }
+
+    /// Appends the frame, and returns the xid that the reply will have.
+    pub(super) fn encode(&self, xid: i32, out: &mut Vec<u8>) -> i32 {
+        let xid = match self.op {
+            PING => PING_XID,
+            AUTH => AUTH_XID,
+            _ => xid,
+        };
+        out.put_i32(length(8 + self.body.len()));
+        out.put_i32(xid);
+        out.put_i32(self.op);
+        out.extend_from_slice(&self.body);
+        xid
+    }
+}
+
+fn length(bytes: usize) -> i32 {
+    i32::try_from(bytes).unwrap_or(i32::MAX)
+}
+
+/// The frame that asks for a new session. A server that has not reached `zxid` hangs up.
+pub(super) fn connect(zxid: i64, timeout: Duration) -> Vec<u8> {
+    let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+    let (version, session, password, read_only) = (0, 0, [0; 16], false);
+    let record = Request::new(0).int(version).long(zxid).int(millis);
+    let record = record.long(session).bytes(&password).flag(read_only);
+    Request::new(0).bytes(&record.body).body
+}
+
+/// The session timeout that the server grants.
+pub(super) fn connected(mut frame: Bytes) -> Result<Duration, BadResponse> {
+    let (version, millis) = (frame.try_get_i32()?, frame.try_get_i32()?);
+    match u64::try_from(millis) {
+        Ok(millis @ 1..) if version == 0 => Ok(Duration::from_millis(millis)),
+        Ok(_) | Err(_) => Err(BadResponse::Malformed),
+    }
+}
+
+/// Removes the first frame from the buffer, if it is complete.
+pub(super) fn frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Bytes>, BadResponse> {
+    let Some(head) = buffer.first_chunk() else {
+        return Ok(None);
+    };
+    let size = usize::try_from(i32::from_be_bytes(*head)).ok();
+    let size = size.filter(|size| *size <= bytes_max);
+    let end = 4 + size.ok_or(BadResponse::Malformed)?;
+    Ok((buffer.len() >= end).then(|| buffer.split_to(end).freeze().slice(4..)))
+}
+
+/// The part of a node that is read or watched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Aspect {
+    Data,
+    Children,
+}
+
+impl Aspect {
+    fn op(self) -> i32 {
+        match self {
+            Self::Data => GET_DATA,
+            Self::Children => GET_CHILDREN,
+        }
+    }
+}
+
+/// A read to be made, or an event that calls for one.
+pub type Read = (Aspect, Bytes);
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Node {
+    pub data: Bytes,
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub ctime: i64,
+    pub is_ephemeral: bool,
+    pub has_children: bool,
+}
+
+/// The result of a read.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Node(Node),
+    /// Their names, without the parent's path.
+    Children(Vec<Bytes>),
+    Missing,
+    /// The node exists, and its ACL keeps us out.
+    Denied,
+}
+
+impl Outcome {
+    fn failed(code: i32) -> Result<Self, BadResponse> {
+        match code {
+            NO_NODE => Ok(Self::Missing),
+            NO_AUTH => Ok(Self::Denied),
+            _ => Err(BadResponse::of(code)),
+        }
+    }
+
+    fn decode(aspect: Aspect, body: &mut Bytes) -> Result<Self, BadResponse> {
+        if aspect == Aspect::Children {
+            let names = (0..body.try_get_i32()?).map(|_| buffer(body));
+            return names.collect::<Result<_, _>>().map(Self::Children);
+        }
+        let data = buffer(body)?;
+        let (czxid, mzxid) = (body.try_get_i64()?, body.try_get_i64()?);
+        let (ctime, _mtime_and_versions) = (body.try_get_i64()?, take(body, 20)?);
+        let (owner, _data_length) = (body.try_get_i64()?, body.try_get_i32()?);
+        let (children, _pzxid) = (body.try_get_i32()?, body.try_get_i64()?);
+        Ok(Self::Node(Node {
+            data,
+            czxid,
+            mzxid,
+            ctime,
+            is_ephemeral: owner != 0,
+            has_children: children > 0,
+        }))
+    }
+}
+
+fn take(body: &mut Bytes, size: usize) -> Result<Bytes, BadResponse> {
+    let taken = (size <= body.len()).then(|| body.split_to(size));
+    taken.ok_or(BadResponse::Malformed)
+}
+
+fn buffer(body: &mut Bytes) -> Result<Bytes, BadResponse> {
+    let size = body.try_get_i32()?;
+    take(body, usize::try_from(size).unwrap_or(0))
+}
+
+pub struct Reply {
+    pub(super) xid: i32,
+    /// The last transaction that the server has applied.
+    pub zxid: i64,
+    /// 0 for success.
+    pub code: i32,
+    body: Bytes,
+}
+
+impl Reply {
+    pub fn success(self) -> Result<Self, BadResponse> {
+        match self.code {
+            0 => Ok(self),
+            code => Err(BadResponse::of(code)),
+        }
+    }
+
+    /// Decodes the reply to a single read.
+    pub fn outcome(mut self, aspect: Aspect) -> Result<Outcome, BadResponse> {
+        match self.code {
+            0 => Outcome::decode(aspect, &mut self.body),
+            code => Outcome::failed(code),
+        }
+    }
+
+    /// Decodes the reply to a `multiRead`.
+    pub(super) fn outcomes(self, reads: &[Read]) -> Result<Vec<Outcome>, BadResponse> {
+        let body = &mut self.success()?.body;
+        let outcomes = reads.iter().map(|(aspect, _)| {
+            let (op, done, _code) = (body.try_get_i32()?, body.try_get_u8()?, body.try_get_i32()?);
+            match (op, done) {
+                (FAILED, 0) => Outcome::failed(body.try_get_i32()?),
+                (_, 0) if op == aspect.op() => Outcome::decode(*aspect, body),
+                _ => Err(BadResponse::Malformed),
+            }
+        });
+        outcomes.collect()
+    }
+}
+
+/// A frame from the server, after the handshake.
+pub(super) enum Incoming {
+    Reply(Reply),
+    Event(Read),
+    Pong,
+}
+
+impl Incoming {
+    pub(super) fn decode(mut body: Bytes) -> Result<Self, BadResponse> {
+        let (xid, zxid, code) = (
+            body.try_get_i32()?,
+            body.try_get_i64()?,
+            body.try_get_i32()?,
+        );
+        match xid {
+            PING_XID => Ok(Self::Pong),
+            EVENT_XID => {
+                let (kind, _state) = (body.try_get_i32()?, body.try_get_i32()?);
+                let aspect = match kind {
+                    // Created, deleted, data changed.
+                    1..=3 => Aspect::Data,
+                    4 => Aspect::Children,
+                    _ => return Err(BadResponse::Malformed),
+                };
+                // A slice would keep the whole receive buffer alive.
+                let path = Bytes::copy_from_slice(&buffer(&mut body)?);
+                Ok(Self::Event((aspect, path)))
+            }
+            _ => Ok(Self::Reply(Reply {
+                xid,
+                zxid,
+                code,
+                body,
+            })),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcomes(frame: &[u8]) -> Result<Vec<Outcome>, BadResponse> {
+        let reads = [Aspect::Data, Aspect::Children].map(|aspect| (aspect, Bytes::new()));
+        match Incoming::decode(Bytes::copy_from_slice(frame))? {
+            Incoming::Reply(reply) => reply.outcomes(&reads),
+            Incoming::Event(_) | Incoming::Pong => panic!("not a reply"),
+        }
+    }
+
+    fn reply(code: i32) -> Vec<u8> {
+        let head = Request::new(0).int(1).long(7).int(0);
+        let first = head.int(FAILED).flag(false).int(code).int(code);
+        let second = first.int(GET_CHILDREN).flag(false).int(0);
+        second.int(1).bytes(b"a").body
+    }
+
+    #[test]
+    fn only_no_node_means_missing() {
+        for code in -130..=0 {
+            let first = outcomes(&reply(code)).map(|mut all| all.remove(0));
+            assert_eq!(first == Ok(Outcome::Missing), code == NO_NODE, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_reply_that_is_cut_anywhere_is_refused() {
+        let whole = reply(NO_AUTH);
+        let expected = vec![Outcome::Denied, Outcome::Children(vec!["a".into()])];
+        assert!(outcomes(&whole) == Ok(expected));
+        for end in 0..whole.len() {
+            assert_eq!(outcomes(&whole[..end]).err(), Some(BadResponse::Malformed));
+        }
+    }
+
+    #[test]
+    fn frames_are_complete_and_bounded() {
+        let mut buffer = BytesMut::from(&b"\0\0\0\x02ab\0\0\0\x02c"[..]);
+        assert_eq!(frame(&mut buffer, 2), Ok(Some("ab".into())));
+        assert_eq!(frame(&mut buffer, 2), Ok(None));
+        for other in [&b"HTTP/1.1"[..], b"\xff\xff\xff\xff"] {
+            assert_eq!(frame(&mut other.into(), 99), Err(BadResponse::Malformed));
+        }
+    }
+}

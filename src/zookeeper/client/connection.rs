@@ -1,0 +1,221 @@
+//! One connection to one server, with a session that ends with it. IO.
+//!
+//! A task owns the socket: it pings and collects events while the caller is busy with etcd.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use super::codec::{self, BadResponse, Incoming, Read, Reply, Request};
+use crate::tls::{ConnectionError, Stream, Target, Tls};
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server that is starting accepts connections and stays silent.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const PING_EVERY: Duration = Duration::from_secs(2);
+/// A follower that lost its leader hangs up after this time by default (`syncLimit`).
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+const HANDSHAKE_BYTES_MAX: usize = 256;
+/// The largest read, if each node has the 1 MiB that servers allow by default.
+const FRAME_BYTES_MAX: usize = 1 << 30;
+const EVENT_BYTES_MAX: usize = 64 << 20;
+/// Memory of an event beside its path.
+const EVENT_BYTES: usize = 64;
+
+/// Why a connection cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Disconnect {
+    #[error("{}", explained(.0))]
+    Connect(#[from] ConnectionError),
+    #[error("{}", .0.get_ref().and_then(|it| it.downcast_ref()).map_or(.0.to_string(), explained))]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Response(#[from] BadResponse),
+    #[error("no response within {0:?}")]
+    Silent(Duration),
+    #[error("the server closed the connection")]
+    Closed,
+    #[error("more nodes changed than can be remembered while etcd is not written")]
+    Overflow,
+}
+
+/// The texts of `tls` speak of URLs and of etcd.
+fn explained(error: &ConnectionError) -> String {
+    if let ConnectionError::TlsServer { .. } = error {
+        "the port speaks TLS: set --zookeeper-cacert".to_owned()
+    } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpOnOurs { .. } = error {
+        "the server hung up: it is starting, has no quorum, is behind the last zxid seen, or does \
+         not admit this client"
+            .to_owned()
+    } else if let ConnectionError::Unreachable { why, .. } = error {
+        why.to_string()
+    } else {
+        error.to_string()
+    }
+}
+
+#[derive(Default)]
+struct Events {
+    reads: BTreeSet<Read>,
+    bytes: usize,
+}
+
+type Replies = mpsc::UnboundedSender<Result<Reply, Disconnect>>;
+
+/// Dropping it closes the session. The channels hold one call at most.
+pub struct Connection {
+    requests: mpsc::UnboundedSender<Vec<u8>>,
+    replies: mpsc::UnboundedReceiver<Result<Reply, Disconnect>>,
+    events: watch::Sender<Events>,
+    xid: i32,
+}
+
+impl Connection {
+    /// Opens a new session, unless the server is behind `zxid`.
+    pub async fn open(server: &Target, tls: Option<&Tls>, zxid: i64) -> Result<Self, Disconnect> {
+        let mut buffer = BytesMut::new();
+        let handshake = Box::pin(async {
+            let mut stream = Stream::connect(server, tls, None).await?;
+            send(&mut stream, &codec::connect(zxid, SESSION_TIMEOUT)).await?;
+            let frame = next_frame(&mut stream, &mut buffer, HANDSHAKE_BYTES_MAX).await?;
+            Ok::<_, Disconnect>((stream, codec::connected(frame)?))
+        });
+        let (stream, granted) = within(CONNECT_TIMEOUT, handshake).await??;
+        let (requests, outgoing) = mpsc::unbounded_channel();
+        let (incoming, replies) = mpsc::unbounded_channel();
+        let events = watch::Sender::default();
+        let collected = events.clone();
+        tokio::spawn(async move {
+            let (reader, writer) = tokio::io::split(stream);
+            let sending = send_all(writer, outgoing, PING_EVERY.min(granted / 3));
+            let receiving = receive_all(reader, buffer, &incoming, &collected);
+            if let Err(reason) = tokio::try_join!(sending, receiving) {
+                let _dropped = incoming.send(Err(reason));
+            }
+        });
+        Ok(Self {
+            requests,
+            replies,
+            events,
+            xid: 0,
+        })
+    }
+
+    /// Sends the requests together and waits for their replies. Not cancel safe.
+    pub async fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Reply>, Disconnect> {
+        let (mut frames, mut xids) = (Vec::new(), Vec::new());
+        for request in requests {
+            self.xid = self.xid.checked_add(1).unwrap_or(1);
+            xids.push(request.encode(self.xid, &mut frames));
+        }
+        // A task that has failed has left its reason among the replies.
+        let _failed = self.requests.send(frames);
+        let mut replies = Vec::new();
+        for xid in xids {
+            let reply = within(REPLY_TIMEOUT, self.replies.recv()).await?;
+            let reply = reply.ok_or(Disconnect::Closed)??;
+            if reply.xid != xid {
+                return Err(BadResponse::Malformed.into());
+            }
+            replies.push(reply);
+        }
+        Ok(replies)
+    }
+
+    pub async fn call(&mut self, request: Request) -> Result<Reply, Disconnect> {
+        let reply = self.call_all(&[request]).await?.pop();
+        reply.ok_or(Disconnect::Closed)
+    }
+
+    /// The events so far. They include those of each change that a reply has shown.
+    pub(super) fn take_events(&mut self) -> BTreeSet<Read> {
+        self.events.send_replace(Events::default()).reads
+    }
+
+    /// Waits until there is an event. Cancel safe.
+    pub(super) async fn changed(&mut self) -> Result<(), Disconnect> {
+        let mut events = self.events.subscribe();
+        tokio::select! {
+            _ = events.wait_for(|events| !events.reads.is_empty()) => Ok(()),
+            unasked = self.replies.recv() => {
+                unasked.ok_or(Disconnect::Closed)??;
+                Err(BadResponse::Malformed.into())
+            }
+        }
+    }
+}
+
+async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Result<T, Disconnect> {
+    let done = timeout(time, work).await;
+    done.map_err(|_| Disconnect::Silent(time))
+}
+
+async fn send(writer: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> io::Result<()> {
+    writer.write_all(frames).await?;
+    writer.flush().await
+}
+
+async fn send_all(
+    mut writer: impl AsyncWrite + Unpin,
+    mut outgoing: mpsc::UnboundedReceiver<Vec<u8>>,
+    ping_every: Duration,
+) -> Result<(), Disconnect> {
+    let encoded = |request: Request| {
+        let mut frame = Vec::new();
+        request.encode(0, &mut frame);
+        frame
+    };
+    loop {
+        match timeout(ping_every, outgoing.recv()).await {
+            Ok(Some(frames)) => send(&mut writer, &frames).await?,
+            Ok(None) => return Ok(send(&mut writer, &encoded(Request::close())).await?),
+            Err(_idle) => send(&mut writer, &encoded(Request::ping())).await?,
+        }
+    }
+}
+
+async fn receive_all(
+    mut reader: impl AsyncRead + Unpin,
+    mut buffer: BytesMut,
+    replies: &Replies,
+    events: &watch::Sender<Events>,
+) -> Result<(), Disconnect> {
+    loop {
+        match Incoming::decode(next_frame(&mut reader, &mut buffer, FRAME_BYTES_MAX).await?)? {
+            Incoming::Pong => {}
+            Incoming::Reply(reply) => replies.send(Ok(reply)).map_err(|_| Disconnect::Closed)?,
+            Incoming::Event(_) if events.borrow().bytes > EVENT_BYTES_MAX => {
+                return Err(Disconnect::Overflow);
+            }
+            Incoming::Event(read) => events.send_modify(|events| {
+                let bytes = EVENT_BYTES + read.1.len();
+                if events.reads.insert(read) {
+                    events.bytes += bytes;
+                }
+            }),
+        }
+    }
+}
+
+async fn next_frame(
+    reader: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    bytes_max: usize,
+) -> Result<Bytes, Disconnect> {
+    loop {
+        if let Some(frame) = codec::frame(buffer, bytes_max)? {
+            return Ok(frame);
+        }
+        buffer.reserve(16 << 10);
+        if within(SILENCE_MAX, reader.read_buf(buffer)).await?? == 0 {
+            return Err(Disconnect::Closed);
+        }
+    }
+}

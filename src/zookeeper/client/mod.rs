@@ -1,0 +1,147 @@
+//! A read-only ZooKeeper client: several servers, TLS, `digest` login, chroot. IO.
+//!
+//! It is our own because the copy depends on two things that the crates hide: the zxid of each
+//! reply, and the loss of a connection, after which no watch reports the changes that were missed.
+//! Sessions are never resumed, as we own no ephemeral nodes.
+
+pub mod codec;
+mod connection;
+
+use bytes::Bytes;
+
+pub use connection::{Connection, Disconnect};
+
+use super::path;
+use crate::etcd::secret::Credentials;
+use crate::tls::{Target, Tls};
+use codec::{Outcome, Read, Request, UNIMPLEMENTED};
+
+/// How to reach an ensemble.
+#[derive(Clone, Debug)]
+pub struct Ensemble {
+    pub servers: Vec<Target>,
+    /// The node that stands for `/`; empty for the root itself.
+    pub chroot: Bytes,
+    pub tls: Option<Tls>,
+    pub login: Option<Credentials>,
+}
+
+/// How a server reports changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Watches {
+    /// 3.6 and later: one watch for a whole tree. These servers also have `multiRead`.
+    #[default]
+    Recursive,
+    /// 3.4 and 3.5: each read sets a watch that fires once.
+    OneShot,
+}
+
+/// A session that watches some trees. Its paths are relative to the chroot.
+pub struct Session {
+    connection: Connection,
+    chroot: Bytes,
+    pub server: String,
+    pub watches: Watches,
+    /// The highest zxid in a reply.
+    pub zxid: i64,
+}
+
+impl Ensemble {
+    /// Tries each server once, in random order; fails with the reason of each.
+    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<Session, String> {
+        let mut servers: Vec<&Target> = self.servers.iter().collect();
+        fastrand::shuffle(&mut servers);
+        let mut reasons = Vec::new();
+        for server in servers {
+            match self.watch(server, roots, zxid).await {
+                Ok(session) => return Ok(session),
+                Err(reason) => reasons.push(format!("{}: {reason}", server.authority())),
+            }
+        }
+        reasons.sort();
+        Err(format!(
+            "cannot connect to ZooKeeper: {}",
+            reasons.join("; ")
+        ))
+    }
+
+    async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {
+        let mut connection = Connection::open(server, self.tls.as_ref(), zxid).await?;
+        if let Some(user) = &self.login {
+            connection.call(Request::login(user)).await?.success()?;
+        }
+        Ok(connection)
+    }
+
+    async fn watch(
+        &self,
+        server: &Target,
+        roots: &[Bytes],
+        zxid: i64,
+    ) -> Result<Session, Disconnect> {
+        let mut session = Session {
+            connection: self.log_in(server, zxid).await?,
+            chroot: self.chroot.clone(),
+            server: server.authority().to_owned(),
+            watches: Watches::Recursive,
+            zxid: 0,
+        };
+        for root in roots {
+            let request = Request::add_watch(&path::absolute(&self.chroot, root));
+            let reply = session.connection.call(request).await?;
+            if reply.code == UNIMPLEMENTED {
+                // A server may hang up after a request that it does not know.
+                session.connection = self.log_in(server, zxid).await?;
+                session.watches = Watches::OneShot;
+                break;
+            }
+            reply.success()?;
+        }
+        session.sync().await?;
+        Ok(session)
+    }
+}
+
+impl Session {
+    /// Waits until the server has caught up with its leader, and has sent the events up to there.
+    pub async fn sync(&mut self) -> Result<(), Disconnect> {
+        let reply = self.connection.call(Request::sync()).await?.success()?;
+        self.zxid = self.zxid.max(reply.zxid);
+        Ok(())
+    }
+
+    /// One outcome for each read, in order.
+    pub async fn read(&mut self, reads: &[Read]) -> Result<Vec<Outcome>, Disconnect> {
+        if reads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_one_shot = self.watches == Watches::OneShot;
+        let request = |(aspect, path): &Read| {
+            Request::read(*aspect, &path::absolute(&self.chroot, path), is_one_shot)
+        };
+        let requests: Vec<Request> = reads.iter().map(request).collect();
+        if !is_one_shot {
+            let reply = self.connection.call(Request::multi_read(requests)).await?;
+            self.zxid = self.zxid.max(reply.zxid);
+            return Ok(reply.outcomes(reads)?);
+        }
+        let replies = self.connection.call_all(&requests).await?;
+        let outcomes = replies.into_iter().zip(reads).map(|(reply, (aspect, _))| {
+            self.zxid = self.zxid.max(reply.zxid);
+            Ok(reply.outcome(*aspect)?)
+        });
+        outcomes.collect()
+    }
+
+    /// The reads that the events so far call for.
+    pub fn take_events(&mut self) -> Vec<Read> {
+        let events = self.connection.take_events().into_iter();
+        let relative = |(aspect, path)| Some((aspect, path::relative(&self.chroot, &path)?));
+        events.filter_map(relative).collect()
+    }
+
+    /// Waits until there is an event. Cancel safe.
+    pub async fn changed(&mut self) -> Result<(), Disconnect> {
+        self.connection.changed().await
+    }
+}

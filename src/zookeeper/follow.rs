@@ -1,0 +1,322 @@
+//! Follows a tree: connects, reads, writes, and connects again. IO.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::client::{Disconnect, Session};
+use super::mirror::Mirror;
+use super::request::Request;
+use super::write::{recover, stored_mark, write};
+use super::{Settings, View};
+use crate::client::Failure;
+use crate::etcd::backoff::Backoff;
+use crate::etcd::plural::counted;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::resolve::Change;
+use crate::replica::standby::Etcd;
+use crate::replica::standby::shared::{Adoption, Copies, Sample};
+use crate::replica::{self, Replica};
+
+/// The longest wait for an event: holds end, and deleted keys are put back, without one.
+const IDLE: Duration = Duration::from_millis(100);
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// After this time without a session, one is accepted from a server that is behind our zxid.
+const INSIST_FOR: Duration = Duration::from_secs(5);
+/// A session with another tree is given up this often, in case the name leads back to ours.
+const DOUBTED_SESSION: Duration = Duration::from_secs(15);
+
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error(transparent)]
+    ZooKeeper(#[from] Disconnect),
+    #[error(transparent)]
+    Standby(#[from] replica::Error),
+}
+
+/// Follows until the standby cannot be written. It may be dropped at any time, with the replica:
+/// each write is guarded, and the next process compares everything.
+pub async fn follow(
+    settings: &Settings,
+    replica: &mut Replica<Etcd>,
+    show: &(dyn Fn(&View) + Sync),
+) -> Result<Infallible, replica::Error> {
+    Box::pin(recover(replica)).await?;
+    let (scope, mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
+    let mut follower = Follower {
+        mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
+        started: (
+            Instant::now(),
+            SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+        ),
+        fenced: Instant::now(),
+        backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
+        view: View::default(),
+        settings,
+        replica,
+        show,
+    };
+    follower.view.error = Some("connecting to ZooKeeper".to_owned());
+    follower.publish();
+    loop {
+        let mut session = Box::pin(follower.connect()).await?;
+        match Box::pin(follower.run(&mut session)).await {
+            Ok(()) => {}
+            Err(Interruption::Standby(error)) => return Err(error),
+            Err(Interruption::ZooKeeper(reason)) => {
+                follower.failed(format!("lost ZooKeeper at {}: {reason}", session.server));
+            }
+        }
+    }
+}
+
+struct Follower<'a> {
+    settings: &'a Settings,
+    replica: &'a mut Replica<Etcd>,
+    mirror: Mirror,
+    /// The same moment on both clocks: a step of the system's clock must not end a hold.
+    started: (Instant, Duration),
+    fenced: Instant,
+    backoff: Backoff,
+    view: View,
+    show: &'a (dyn Fn(&View) + Sync),
+}
+
+/// True once in each period; never for a period of zero.
+fn is_due(last: &mut Instant, period: Duration) -> bool {
+    let is_due = !period.is_zero() && last.elapsed() >= period;
+    if is_due {
+        *last = Instant::now();
+    }
+    is_due
+}
+
+impl Follower<'_> {
+    fn now(&self) -> Duration {
+        self.started.1 + self.started.0.elapsed()
+    }
+
+    async fn connect(&mut self) -> Result<Session, replica::Error> {
+        let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
+        let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
+        let is_doubted = self.mirror.identity.doubt().is_some();
+        loop {
+            let pause = self.backoff.next_wait();
+            let yields = zxid > 0 && (is_doubted || began.elapsed() > INSIST_FOR);
+            let mut attempt = Box::pin(async move {
+                sleep(pause).await;
+                match ensemble.connect(roots, zxid).await {
+                    Err(_) if yields => ensemble.connect(roots, 0).await,
+                    connected => connected,
+                }
+            });
+            let connected = loop {
+                match timeout(IDLE, &mut attempt).await {
+                    Ok(connected) => break connected,
+                    Err(_pending) => self.tend_standby().await?,
+                }
+            };
+            match connected {
+                Ok(session) => return Ok(session),
+                Err(reason) => self.failed(reason),
+            }
+        }
+    }
+
+    fn failed(&mut self, reason: String) {
+        if self.view.error.as_ref() != Some(&reason) {
+            tracing::warn!("{reason}");
+        }
+        self.view.error = Some(reason);
+        self.view.failures += 1;
+        self.publish();
+    }
+
+    async fn run(&mut self, session: &mut Session) -> Result<(), Interruption> {
+        tracing::info!(server = %session.server, watches = ?session.watches, "connected to ZooKeeper");
+        self.mirror
+            .connected(session.watches, session.zxid, self.replica.state());
+        (self.view.server, self.view.watches) = (session.server.clone(), session.watches);
+        (self.view.error, self.view.is_compared) = (None, false);
+        let [
+            mut synced,
+            mut retried,
+            mut compared,
+            mut round,
+            mut trusted,
+        ] = [Instant::now(); 5];
+        loop {
+            if self.mirror.is_round_over() {
+                if is_due(&mut synced, SYNC_EVERY) {
+                    session.sync().await?;
+                    self.backoff.reset();
+                }
+                round = Instant::now();
+                self.mirror.begin_round(session.take_events());
+            }
+            Box::pin(self.step(session)).await?;
+            self.view.synced = Some(synced);
+            if self.mirror.is_settled() {
+                self.view.handled = Some(round);
+            }
+            self.publish();
+            self.tend_standby().await?;
+            if self.mirror.identity.doubt().is_none() || !self.mirror.is_compared() {
+                trusted = Instant::now();
+            } else if trusted.elapsed() > DOUBTED_SESSION {
+                return Ok(());
+            }
+            if self.mirror.reads_left() > 0 {
+                continue;
+            }
+            if is_due(&mut compared, self.settings.compare_every) {
+                self.mirror.compare(self.replica.state());
+            } else if is_due(&mut retried, RETRY_EVERY) {
+                self.mirror.retry(self.replica.state());
+            } else if let Ok(changed) = timeout(IDLE, session.changed()).await {
+                changed?;
+            }
+        }
+    }
+
+    /// Reads one batch, and writes the result.
+    async fn step(&mut self, session: &mut Session) -> Result<(), Interruption> {
+        let reads = self.mirror.next_batch();
+        let outcomes = session.read(&reads).await?;
+        self.view.reads += reads.len() as u64;
+        self.view.zxid = session.zxid;
+        let is_first_copy = !stored_mark(self.replica).is_copied;
+        let change = Change {
+            puts: self.mirror.absorb(outcomes, self.replica.state()),
+            ..Change::deleting(
+                self.mirror
+                    .deletions(session.zxid, self.now())
+                    .iter()
+                    .map(KeyRange::single),
+            )
+        };
+        if self.settings.logs_events {
+            log_events(&change);
+        }
+        self.replica.standby().adopt(match is_first_copy {
+            true => Adoption::SameValue,
+            false => Adoption::Never,
+        });
+        let mut skipped = Vec::new();
+        for (key, failure) in write(self.replica, change, self.mirror.mark()).await? {
+            self.view.refusal = failure.to_string();
+            skipped.push(key);
+        }
+        self.mirror.skipped(skipped, self.replica.state());
+        self.view.is_copied = stored_mark(self.replica).is_copied;
+        Ok(())
+    }
+
+    /// The work in the standby that no event calls for.
+    async fn tend_standby(&mut self) -> Result<(), replica::Error> {
+        Box::pin(self.replica.check_some(None, &CancellationToken::new())).await?;
+        self.mirror.rewrite(self.replica.take_damaged());
+        if !is_due(&mut self.fenced, SYNC_EVERY) {
+            return Ok(());
+        }
+        self.replica.check_fence().await?;
+        let is_current = self.view.error.is_none() && self.mirror.is_compared();
+        if is_current && let Err(failure) = Box::pin(self.serve_request()).await? {
+            tracing::warn!(error = %failure, "cannot serve the requests of operators, retrying");
+        }
+        Ok(())
+    }
+
+    /// The inner error leaves the request open.
+    async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::Error> {
+        let options = self.replica.options().clone();
+        let (stream, cluster) = (&options.stream, self.replica.standby().cluster());
+        let (request, revision) = match Request::next(cluster, stream).await {
+            Ok(Some(open)) => open,
+            none => return Ok(none.map(drop)),
+        };
+        let answer = match request {
+            Request::AllowDeletions => {
+                self.mirror.allow_deletions(self.replica.state());
+                format!(
+                    "allowed the deletion of {}",
+                    counted(self.mirror.missing(), "key")
+                )
+            }
+            Request::Compare => {
+                self.mirror.compare(self.replica.state());
+                self.replica.check_now();
+                "comparing".to_owned()
+            }
+            Request::Take => {
+                let survey = match Copies::of(stream)
+                    .survey(cluster, options.scope.standby_ranges())
+                    .await
+                {
+                    Ok(survey) => survey,
+                    Err(failure) => return Ok(Err(failure)),
+                };
+                self.replica.standby().adopt(Adoption::AnyValue);
+                self.replica.put_back(survey.shadowed).await?;
+                self.replica.standby().adopt(Adoption::Never);
+                "took over the unclaimed keys".to_owned()
+            }
+        };
+        tracing::info!("at an operator's request: {answer}");
+        let cluster = self.replica.standby().cluster();
+        Ok(request.answer(cluster, stream, revision, &answer).await)
+    }
+
+    fn publish(&mut self) {
+        let (mirror, ledger) = (&self.mirror, self.replica.state());
+        let applications = KeyRange::prefix(&Bytes::from_static(b"/services/"));
+        let view = View {
+            backlog: mirror.backlog(),
+            is_compared: mirror.is_compared(),
+            nodes: mirror.live,
+            missing: mirror.missing(),
+            held: mirror.held(self.now()),
+            absent_prefixes: Sample::of(mirror.absent_roots(ledger).iter()),
+            unreadable: Sample::of(mirror.unreadable.iter()),
+            too_large: Sample::of(mirror.too_large.iter()),
+            has_applications: ledger.keys_in(&applications).next().is_some(),
+            fixed: mirror.fixed,
+            ..self.view.clone()
+        };
+        log_news(&self.view, &view);
+        (self.show)(&view);
+        self.view = view;
+    }
+}
+
+fn log_news(previous: &View, view: &View) {
+    if view.is_compared && !previous.is_compared {
+        let (nodes, missing) = (view.nodes.nodes, view.missing);
+        tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");
+    }
+    match (&previous.held, &view.held) {
+        (None, Some(held)) => tracing::error!(reason = held.reason, "holding back deletions"),
+        (Some(_), None) => tracing::info!("deletions are no longer held back"),
+        (None, None) | (Some(_), Some(_)) => {}
+    }
+    if view.unreadable.count > 0 && previous.unreadable.count == 0 {
+        tracing::warn!(keys = %view.unreadable, "ZooKeeper denies reading nodes");
+    }
+    if view.too_large.count > previous.too_large.count {
+        tracing::error!(keys = %view.too_large, reason = view.refusal, "nodes are too large");
+    }
+}
+
+fn log_events(change: &Change) {
+    for (key, _) in change.puts.iter().filter(|(_, row)| row.value.is_some()) {
+        tracing::info!(key = %String::from_utf8_lossy(key), "put");
+    }
+    for range in change.deletes.iter() {
+        tracing::info!(key = %String::from_utf8_lossy(range.start()), "delete");
+    }
+}

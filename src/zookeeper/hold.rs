@@ -1,0 +1,203 @@
+//! Decides when the keys of missing nodes may be deleted. Pure; the time is an argument.
+//!
+//! It looks at how many nodes are left, not at how many went: a rolling deployment replaces every
+//! provider within a minute and is no emergency.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::ledger::checkpoint::zookeeper::{Census, Hold};
+
+const WINDOW: Duration = Duration::from_secs(60);
+/// The loss of so few nodes is never held back.
+const FEW: u64 = 10;
+/// Sessions expire in waves, one `tickTime` (2 s) apart. A trend is over after a longer pause.
+const PAUSE: Duration = Duration::from_secs(3);
+/// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
+const FALL_MAX: Duration = Duration::from_secs(15);
+
+/// True if more than one in `share` of the nodes, or of the ephemeral ones, are gone.
+fn has_lost(before: Census, now: Census, share: u64) -> bool {
+    let pairs = [(before.nodes, now.nodes), (before.ephemeral, now.ephemeral)];
+    let is_many = |(before, now): (u64, u64)| before.saturating_sub(now) > FEW.max(before / share);
+    pairs.into_iter().any(is_many)
+}
+
+fn highest(one: Census, other: Census) -> Census {
+    Census {
+        nodes: one.nodes.max(other.nodes),
+        ephemeral: one.ephemeral.max(other.ephemeral),
+    }
+}
+
+/// The lowest count of a fall, or the highest of a recovery.
+#[derive(Clone, Copy, Debug)]
+struct Trend {
+    began: Duration,
+    nodes: u64,
+    reached: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Brake {
+    /// Zero turns it off.
+    hold_for: Duration,
+    /// The highest count of each recent second.
+    peaks: VecDeque<(u64, Census)>,
+    last: Census,
+    trend: Option<Trend>,
+    pub(super) hold: Option<Hold>,
+}
+
+impl Brake {
+    pub(super) fn new(hold_for: Duration, stored: Census, hold: Option<Hold>) -> Self {
+        Self {
+            hold_for,
+            peaks: VecDeque::new(),
+            last: stored,
+            trend: None,
+            hold: hold.filter(|_| !hold_for.is_zero()),
+        }
+    }
+
+    /// Accepts this count as the normal one.
+    pub(super) fn release(&mut self, live: Census) {
+        *self = Self::new(self.hold_for, live, None);
+    }
+
+    /// When the hold ends by itself, as time since 1970.
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.hold?.since).saturating_add(self.hold_for))
+    }
+
+    /// Takes the count of nodes that exist `now`; true if deletions may be written.
+    pub(super) fn allows(&mut self, live: Census, now: Duration) -> bool {
+        if self.hold_for.is_zero() {
+            return true;
+        }
+        if let Some(hold) = self.hold {
+            let is_back = !has_lost(hold.before.unwrap_or_default(), live, 10);
+            let recovery = self.track(is_back, live.nodes, now, u64::gt);
+            let is_over = recovery.is_some_and(|trend| now >= trend.reached + PAUSE)
+                || self.deadline().is_some_and(|deadline| now >= deadline);
+            if is_over {
+                self.release(live);
+            }
+            return is_over;
+        }
+        let peak = self.peak(live, now);
+        if has_lost(peak, live, 2) {
+            self.trend = None;
+            self.hold = Some(Hold {
+                since: now.as_secs(),
+                before: Some(peak),
+            });
+            return false;
+        }
+        // Without this wait, half of the keys would be deleted before the hold begins.
+        let fall = self.track(has_lost(peak, live, 10), live.nodes, now, u64::lt);
+        fall.is_none_or(|fall| now >= (fall.reached + PAUSE).min(fall.began + FALL_MAX))
+    }
+
+    fn track(
+        &mut self,
+        is_on: bool,
+        nodes: u64,
+        now: Duration,
+        is_further: fn(&u64, &u64) -> bool,
+    ) -> Option<Trend> {
+        let new = |began| Trend {
+            began,
+            nodes,
+            reached: now,
+        };
+        self.trend = is_on.then(|| match self.trend {
+            Some(trend) if !is_further(&nodes, &trend.nodes) => trend,
+            Some(trend) if now < trend.reached + PAUSE => new(trend.began),
+            Some(_) | None => new(now),
+        });
+        self.trend
+    }
+
+    /// The highest count within the window. The previous count is valid until now, however long
+    /// ZooKeeper was away.
+    fn peak(&mut self, live: Census, now: Duration) -> Census {
+        let previous = std::mem::replace(&mut self.last, live);
+        match self.peaks.back_mut() {
+            Some((second, peak)) if *second == now.as_secs() => *peak = highest(*peak, previous),
+            Some(_) | None => self.peaks.push_back((now.as_secs(), previous)),
+        }
+        let oldest = now.saturating_sub(WINDOW).as_secs();
+        self.peaks.retain(|(second, _)| *second >= oldest);
+        self.peaks.iter().map(|(_, peak)| *peak).fold(live, highest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Plays (second, providers) after a start with `stored`: `+` deletes, `.` waits, `H` holds.
+    fn play(hold_for: u64, stored: u64, counts: &[(u64, u64)]) -> String {
+        let census = |ephemeral| Census {
+            nodes: ephemeral + 5_000,
+            ephemeral,
+        };
+        let mut brake = Brake::new(Duration::from_secs(hold_for), census(stored), None);
+        let verdicts = counts.iter().map(|(second, count)| {
+            match (
+                brake.allows(census(*count), Duration::from_secs(*second)),
+                brake.hold,
+            ) {
+                (true, _) => '+',
+                (false, None) => '.',
+                (false, Some(_)) => 'H',
+            }
+        });
+        verdicts.collect()
+    }
+
+    #[test]
+    fn waves_of_expiries_are_held_until_the_time_is_up() {
+        let counts = [
+            (0, 950),
+            (2, 800),
+            (4, 500),
+            (6, 499),
+            (605, 0),
+            (606, 0),
+            (607, 0),
+        ];
+        assert_eq!(play(600, 1_000, &counts), "+..HH++");
+        assert_eq!(play(0, 1_000, &counts), "+++++++");
+    }
+
+    #[test]
+    fn a_hold_outlasts_the_return_of_the_providers() {
+        let counts = [
+            (0, 0),
+            (5, 600),
+            (20, 600),
+            (21, 910),
+            (23, 990),
+            (25, 990),
+            (26, 990),
+        ];
+        assert_eq!(play(600, 1_000, &counts), "HHHHHH+");
+    }
+
+    #[test]
+    fn a_loss_during_a_long_outage_is_held() {
+        assert_eq!(play(600, 1_000, &[(0, 1_000), (3_600, 400)]), "+H");
+    }
+
+    #[test]
+    fn small_and_slow_losses_pass() {
+        assert_eq!(play(600, 10, &[(0, 0)]), "+");
+        assert_eq!(play(600, 11, &[(0, 0)]), "H");
+        let counts = [(0, 600), (3, 600), (70, 600), (71, 350), (74, 350)];
+        assert_eq!(play(600, 1_000, &counts), ".++.+");
+        let steady: Vec<_> = (0..10).map(|step| (2 * step, 800 - step)).collect();
+        assert_eq!(play(600, 1_000, &steady), "........++");
+    }
+}

@@ -1,0 +1,371 @@
+//! Decides which nodes to read and which keys to write. Pure; the time is an argument.
+//!
+//! ```text
+//! events ------> round ------+                        +--> puts, at once
+//!                            +--> batch --> outcomes -+
+//! connection --> comparison -+                        +--> missing --> identity, brake --> deletes
+//! ```
+//!
+//! An event only says where to look. A key is deleted only after the server has answered "no node"
+//! for its very path. Each step is written before the next batch is read, so an older read never
+//! overwrites a newer one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::client::Watches;
+use super::client::codec::{Aspect, Node, Outcome, Read};
+use super::hold::Brake;
+use super::identity::Identity;
+use super::path;
+use super::view::Held;
+use super::walk::Walk;
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::ledger::checkpoint::zookeeper::{Census, Mark};
+use crate::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
+use crate::pipeline::scope::Scope;
+
+/// The ledger's column for a key's version holds the kind of the node.
+const PERSISTENT: i64 = 1;
+const EPHEMERAL: i64 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Round,
+    Comparison,
+}
+
+#[derive(Debug)]
+pub(super) struct Mirror {
+    scope: Arc<Scope>,
+    watches: Watches,
+    /// The reads for one set of events. Later events wait for the next round, so each round ends.
+    round: Walk,
+    comparison: Walk,
+    /// The batch in flight. Data sorts before children: see [`Self::absorb`].
+    asked: BTreeMap<Read, Lane>,
+    /// The whole tree has been read in this session.
+    is_compared: bool,
+    is_copied: bool,
+    /// Keys of the ledger whose nodes are gone.
+    missing: BTreeSet<Bytes>,
+    /// The other keys of the ledger.
+    pub(super) live: Census,
+    pub(super) unreadable: BTreeSet<Bytes>,
+    pub(super) too_large: BTreeSet<Bytes>,
+    /// Keys that the standby has lost, whatever the ledger says.
+    damaged: BTreeSet<Bytes>,
+    pub(super) fixed: u64,
+    pub(super) identity: Identity,
+    brake: Brake,
+}
+
+impl Mirror {
+    pub(super) fn new(
+        scope: Arc<Scope>,
+        hold: Duration,
+        mark: &Mark,
+        ledger: &PrimaryState,
+    ) -> Self {
+        let live = census(ledger, &BTreeSet::new());
+        Self {
+            scope,
+            watches: Watches::default(),
+            round: Walk::of([]),
+            comparison: Walk::of([]),
+            asked: BTreeMap::new(),
+            is_compared: false,
+            is_copied: mark.is_copied,
+            missing: BTreeSet::new(),
+            live,
+            unreadable: BTreeSet::new(),
+            too_large: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            fixed: 0,
+            identity: Identity::new(mark),
+            brake: Brake::new(hold, live, mark.hold),
+        }
+    }
+
+    pub(super) fn roots(&self) -> &[Bytes] {
+        &self.scope.prefixes().include
+    }
+
+    /// The prefixes that have no node.
+    pub(super) fn absent_roots(&self, ledger: &PrimaryState) -> Vec<Bytes> {
+        let is_absent = |root: &&Bytes| !self.is_live(root, ledger);
+        self.roots().iter().filter(is_absent).cloned().collect()
+    }
+
+    /// A new session has set its watches at `zxid`.
+    pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
+        self.watches = watches;
+        self.is_compared = false;
+        self.round = Walk::of([]);
+        self.identity.connected(zxid);
+        self.compare(ledger);
+    }
+
+    /// Reads every known node again; those that can have new children come first.
+    pub(super) fn compare(&mut self, ledger: &PrimaryState) {
+        let mut known: Vec<_> = ledger.keys().collect();
+        known.sort_by_key(|(_, meta)| meta.version == EPHEMERAL);
+        let known = known
+            .into_iter()
+            .map(|(key, _)| Bytes::copy_from_slice(key));
+        let skipped = self.unreadable.iter().chain(&self.too_large).cloned();
+        let roots = self.absent_roots(ledger).into_iter();
+        self.comparison = Walk::of(roots.chain(known).chain(skipped));
+    }
+
+    /// Reads the nodes again for which no event may come: a change of an ACL makes none, and a
+    /// missing node has no one-shot watch.
+    pub(super) fn retry(&mut self, ledger: &PrimaryState) {
+        if self.comparison.is_empty() {
+            let unreadable = self.unreadable.iter().cloned();
+            self.comparison = Walk::of(unreadable.chain(self.absent_roots(ledger)));
+        }
+    }
+
+    pub(super) fn is_round_over(&self) -> bool {
+        self.round.is_empty()
+    }
+
+    pub(super) fn begin_round(&mut self, events: Vec<Read>) {
+        for read in events.into_iter().rev() {
+            if self.scope.contains(&read.1) {
+                self.round.push(read);
+            }
+        }
+    }
+
+    pub(super) fn reads_left(&self) -> usize {
+        self.round.len() + self.comparison.len()
+    }
+
+    /// The reads that may hide a change. A periodic comparison is not expected to find any.
+    pub(super) fn backlog(&self) -> usize {
+        if self.is_compared {
+            self.round.len()
+        } else {
+            self.reads_left()
+        }
+    }
+
+    pub(super) fn rewrite(&mut self, keys: Vec<Bytes>) {
+        for key in keys {
+            self.comparison.push((Aspect::Data, key.clone()));
+            self.damaged.insert(key);
+        }
+    }
+
+    /// True if every change before the start of the last round has been read.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_compared && self.is_round_over()
+    }
+
+    pub(super) fn is_compared(&self) -> bool {
+        self.is_compared
+    }
+
+    pub(super) fn missing(&self) -> usize {
+        self.missing.len()
+    }
+
+    pub(super) fn next_batch(&mut self) -> Vec<Read> {
+        let compared = self.comparison.next_batch().into_iter();
+        self.asked = compared.map(|read| (read, Lane::Comparison)).collect();
+        let named = self.round.next_batch().into_iter();
+        self.asked.extend(named.map(|read| (read, Lane::Round)));
+        self.asked.keys().cloned().collect()
+    }
+
+    /// Takes the outcomes of the last batch, and returns the puts. Lists are read and handled last,
+    /// so a node that returns right after it was found missing is discovered again.
+    pub(super) fn absorb(
+        &mut self,
+        outcomes: Vec<Outcome>,
+        ledger: &PrimaryState,
+    ) -> BTreeMap<Bytes, Row> {
+        self.round.adapt(&outcomes);
+        self.comparison.adapt(&outcomes);
+        let mut puts = BTreeMap::new();
+        for (((aspect, path), lane), outcome) in
+            std::mem::take(&mut self.asked).into_iter().zip(outcomes)
+        {
+            match outcome {
+                Outcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
+                Outcome::Children(names) => {
+                    for name in names {
+                        let child = path::child(&path, &name);
+                        if !self.is_live(&child, ledger) && self.scope.contains(&child) {
+                            self.walk(lane).push((Aspect::Data, child));
+                        }
+                    }
+                }
+                // The node's own event follows.
+                Outcome::Missing if aspect == Aspect::Children => {}
+                Outcome::Missing => {
+                    self.observe(&path, None);
+                    if let Some(known) = ledger.key(&path)
+                        && self.missing.insert(path)
+                    {
+                        count(&mut self.live, known, -1);
+                        self.fixed += u64::from(lane == Lane::Comparison);
+                    }
+                }
+                Outcome::Denied => {
+                    self.revive(&path, ledger);
+                    self.unreadable.insert(path);
+                }
+            }
+        }
+        self.is_compared |= self.reads_left() == 0;
+        puts
+    }
+
+    fn found(
+        &mut self,
+        path: Bytes,
+        node: Node,
+        lane: Lane,
+        ledger: &PrimaryState,
+    ) -> Option<(Bytes, Row)> {
+        self.observe(&path, Some(&node));
+        self.revive(&path, ledger);
+        if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
+            self.walk(lane).push((Aspect::Children, path.clone()));
+        }
+        let meta = KeyMeta {
+            created: Revision(node.czxid),
+            modified: Revision(node.mzxid),
+            version: if node.is_ephemeral {
+                EPHEMERAL
+            } else {
+                PERSISTENT
+            },
+            lease: LeaseId(0),
+            digest: ledger.digest_key().digest(&node.data),
+        };
+        let (known, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
+        match known {
+            Some(known) if is_intact && *known == meta => return None,
+            Some(known) => count(&mut self.live, known, -1),
+            None => {}
+        }
+        count(&mut self.live, &meta, 1);
+        self.fixed += u64::from(self.is_copied && lane == Lane::Comparison);
+        // A provider that registers again makes no event for its consumers.
+        let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
+        let value = (!is_same).then_some(Value::Given(node.data));
+        Some((path, Row { meta, value }))
+    }
+
+    fn observe(&mut self, path: &Bytes, node: Option<&Node>) {
+        self.unreadable.remove(path);
+        self.too_large.remove(path);
+        self.identity
+            .observe(&self.scope.prefixes().include, path, node);
+    }
+
+    fn revive(&mut self, path: &Bytes, ledger: &PrimaryState) {
+        if self.missing.remove(path)
+            && let Some(known) = ledger.key(path)
+        {
+            count(&mut self.live, known, 1);
+        }
+    }
+
+    fn is_live(&self, path: &Bytes, ledger: &PrimaryState) -> bool {
+        ledger.key(path).is_some() && !self.missing.contains(path)
+    }
+
+    fn walk(&mut self, lane: Lane) -> &mut Walk {
+        match lane {
+            Lane::Round => &mut self.round,
+            Lane::Comparison => &mut self.comparison,
+        }
+    }
+
+    /// The keys that may be deleted `now`.
+    pub(super) fn deletions(&mut self, zxid: i64, now: Duration) -> BTreeSet<Bytes> {
+        if !self.is_settled() {
+            return BTreeSet::new();
+        }
+        // A first start with a wrong address or login must not use up the adoption.
+        self.is_copied |= self.live.nodes > 0 && self.unreadable.is_empty();
+        self.identity.settle(zxid, !self.missing.is_empty());
+        if self.identity.doubt().is_some() || !self.brake.allows(self.live, now) {
+            return BTreeSet::new();
+        }
+        std::mem::take(&mut self.missing)
+    }
+
+    /// An operator accepts the tree as it is.
+    pub(super) fn allow_deletions(&mut self, ledger: &PrimaryState) {
+        self.brake.release(self.live);
+        if self.identity.doubt().is_some() {
+            self.identity = Identity::new(&Mark::default());
+            // It finds the new anchors.
+            self.compare(ledger);
+        }
+    }
+
+    /// The last step is written, but for these keys.
+    pub(super) fn skipped(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
+        if !paths.is_empty() {
+            self.too_large.extend(paths);
+            self.live = census(ledger, &self.missing);
+        }
+    }
+
+    pub(super) fn held(&self, now: Duration) -> Option<Held> {
+        let keys = self.missing.len();
+        if let Some(doubt) = self.identity.doubt() {
+            return Some(Held {
+                keys,
+                reason: doubt.to_string(),
+                seconds_left: None,
+            });
+        }
+        let (before, live) = (self.brake.hold?.before?, self.live);
+        Some(Held {
+            keys,
+            reason: format!(
+                "more than half of the nodes vanished within a minute: ZooKeeper has {} of {}, and \
+                 {} of {} ephemeral ones",
+                live.nodes, before.nodes, live.ephemeral, before.ephemeral
+            ),
+            seconds_left: Some(self.brake.deadline()?.saturating_sub(now).as_secs()),
+        })
+    }
+
+    /// The state that the next process needs.
+    pub(super) fn mark(&self) -> Mark {
+        Mark {
+            zxid: self.identity.zxid,
+            anchors: self.identity.anchors.clone(),
+            is_rewound: self.identity.is_rewound,
+            is_copied: self.is_copied,
+            hold: self.brake.hold,
+        }
+    }
+}
+
+fn count(census: &mut Census, meta: &KeyMeta, change: i64) {
+    census.nodes = census.nodes.saturating_add_signed(change);
+    if meta.version == EPHEMERAL {
+        census.ephemeral = census.ephemeral.saturating_add_signed(change);
+    }
+}
+
+fn census(ledger: &PrimaryState, missing: &BTreeSet<Bytes>) -> Census {
+    let mut census = Census::default();
+    for (_, meta) in ledger.keys().filter(|(key, _)| !missing.contains(*key)) {
+        count(&mut census, meta, 1);
+    }
+    census
+}

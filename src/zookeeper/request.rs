@@ -1,0 +1,127 @@
+//! Carries an operator's request to the process that writes a stream, through the standby. IO.
+//!
+//! The request is an empty key, and the answer is its value. The key has a short lease: a
+//! permission to delete must not lie in wait for a later outage.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+
+use crate::client::{Cluster, Failure, Wait};
+use crate::etcd::ids::LeaseId;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::scope::{Mode, Scope};
+use crate::replica::lock::lease_of;
+
+const TTL_SECONDS: u8 = 30;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    AllowDeletions,
+    Compare,
+    /// Take over the unclaimed keys that stand in the place of nodes.
+    Take,
+}
+
+/// The scope of a stream from ZooKeeper.
+pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Scope, Fatal> {
+    let stored = standby.read(&reserved::checkpoint_key(stream)).await?;
+    let checkpoint = stored
+        .map(|stored| Checkpoint::decode(&stored.value))
+        .transpose();
+    match checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))? {
+        Some(checkpoint) if checkpoint.scope.mode == Mode::ZooKeeper => {
+            Scope::new(checkpoint.scope).map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
+        }
+        Some(_) | None => {
+            let message = format!(
+                "the standby has no stream {stream:?} from ZooKeeper: name it with --stream"
+            );
+            Err(Fatal::new(Exit::Failed, message))
+        }
+    }
+}
+
+fn prefix(stream: &str) -> String {
+    reserved::stream_prefix(stream) + "request/"
+}
+
+impl Request {
+    fn key(self, stream: &str) -> Bytes {
+        let name = match self {
+            Self::AllowDeletions => "allow-deletions",
+            Self::Compare => "compare",
+            Self::Take => "take",
+        };
+        (prefix(stream) + name).into()
+    }
+
+    /// Returns the answer of the running process.
+    pub async fn send(self, standby: &Cluster, stream: &str) -> Result<String, Fatal> {
+        let lock = standby.look_at_leases(&[lease_of(stream)]).await?;
+        if lock.iter().all(Option::is_none) {
+            let message = format!("no process runs for stream {stream:?}: start it first");
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
+        for granted in standby.grant(&[(lease, TTL_SECONDS.into())]).await {
+            granted?;
+        }
+        let put = TxnOp::put(
+            key.as_ref(),
+            "",
+            Some(PutOptions::new().with_lease(lease.0)),
+        );
+        standby.txn(&Txn::new().and_then([put])).await?;
+        let mut wait = Wait::new(Duration::from_secs(TTL_SECONDS.into()));
+        let (mut answer, why) = (None, "it answers once it has read the whole tree");
+        while answer.is_none() && wait.again("the running process", &why).await {
+            answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
+        }
+        standby.revoke(&[lease]).await?;
+        let silent = "the running process has not answered: see `etcd-syncer status`";
+        let answer = answer.ok_or_else(|| Fatal::new(Exit::Failed, silent))?;
+        Ok(String::from_utf8_lossy(&answer.value).into_owned())
+    }
+
+    /// An open request, with the revision that made it.
+    pub(super) async fn next(
+        standby: &Cluster,
+        stream: &str,
+    ) -> Result<Option<(Self, i64)>, Failure> {
+        let found = standby
+            .get(prefix(stream).as_bytes(), GetOptions::new().with_prefix())
+            .await?;
+        let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
+        Ok(open.find_map(|kv| {
+            let mut known = [Self::AllowDeletions, Self::Compare, Self::Take].into_iter();
+            Some((
+                known.find(|it| it.key(stream) == kv.key())?,
+                kv.mod_revision(),
+            ))
+        }))
+    }
+
+    pub(super) async fn answer(
+        self,
+        standby: &Cluster,
+        stream: &str,
+        revision: i64,
+        text: &str,
+    ) -> Result<(), Failure> {
+        let key = self.key(stream);
+        let is_open = Compare::mod_revision(key.as_ref(), CompareOp::Equal, revision);
+        let put = TxnOp::put(
+            key.as_ref(),
+            text,
+            Some(PutOptions::new().with_ignore_lease()),
+        );
+        standby
+            .txn(&Txn::new().when([is_open]).and_then([put]))
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,93 @@
+//! The state of a stream from ZooKeeper, for the status page. Pure.
+
+use std::fmt;
+use std::time::Instant;
+
+use super::client::Watches;
+use crate::etcd::plural::counted;
+use crate::ledger::checkpoint::zookeeper::Census;
+use crate::replica::standby::shared::Sample;
+
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    /// Why there is no session.
+    pub error: Option<String>,
+    pub server: String,
+    pub watches: Watches,
+    pub zxid: i64,
+    /// When the last `sync` was sent that the leader answered.
+    pub synced: Option<Instant>,
+    /// Every event before this time has been handled.
+    pub handled: Option<Instant>,
+    /// Reads that events, or the first comparison of a session, still call for.
+    pub backlog: usize,
+    pub is_compared: bool,
+    /// The first copy of the stream is complete.
+    pub is_copied: bool,
+    pub nodes: Census,
+    /// Keys whose nodes are gone.
+    pub missing: usize,
+    pub held: Option<Held>,
+    pub absent_prefixes: Sample,
+    pub unreadable: Sample,
+    pub too_large: Sample,
+    /// etcd's reason for the last of those, with the flag to raise.
+    pub refusal: String,
+    pub has_applications: bool,
+    pub reads: u64,
+    pub failures: u64,
+    /// Changes that a comparison found before an event did.
+    pub fixed: u64,
+}
+
+/// Deletions are held back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Held {
+    pub keys: usize,
+    pub reason: String,
+    /// None if only an operator ends it.
+    pub seconds_left: Option<u64>,
+}
+
+impl fmt::Display for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "holding back the deletion of {}",
+            counted(self.keys, "key")
+        )?;
+        if let Some(seconds) = self.seconds_left {
+            write!(f, " for another {seconds} s")?;
+        }
+        let remedy = "If that is intended, run `etcd-syncer allow-deletions`";
+        write!(f, ": {}. {remedy}", self.reason)
+    }
+}
+
+impl View {
+    /// Why the keys are not the tree, although there is a session.
+    #[must_use]
+    pub fn not_in_sync(&self) -> Option<String> {
+        Some(if let Some(held) = &self.held {
+            held.to_string()
+        } else if !self.is_compared {
+            format!(
+                "comparing the tree with the keys, {} nodes so far",
+                self.nodes.nodes
+            )
+        } else if self.unreadable.count > 0 {
+            format!(
+                "ZooKeeper denies reading the nodes of {}: set --zookeeper-user and \
+                 --zookeeper-password-file to a user that may",
+                self.unreadable
+            )
+        } else if self.too_large.count > 0 {
+            format!("cannot write {}: {}", self.too_large, self.refusal)
+        } else if self.missing > 0 && self.backlog == 0 {
+            let keys = counted(self.missing, "key");
+            format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")
+        } else {
+            return None;
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! The reads that are due, in batches that a server can take. Pure.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::client::codec::{Aspect, Outcome, Read};
+
+const FIRST_READS: usize = 50;
+const READS_MAX: usize = 500;
+/// A list of children counts as so many reads, since its size is unknown.
+const LIST_WEIGHT: usize = 10;
+/// The batches of two walks must fit the server's `jute.maxbuffer` of 1 MiB together.
+const PATH_BYTES_MAX: usize = 256 << 10;
+/// The server builds a reply in memory, and sets no limit itself.
+const REPLY_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Walk {
+    due: VecDeque<Read>,
+    reads_max: usize,
+}
+
+impl Walk {
+    pub(super) fn of(paths: impl IntoIterator<Item = Bytes>) -> Self {
+        Self {
+            due: paths.into_iter().map(|path| (Aspect::Data, path)).collect(),
+            reads_max: FIRST_READS,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.due.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.due.is_empty()
+    }
+
+    /// Discoveries are read first: a new provider matters more than a known one.
+    pub(super) fn push(&mut self, read: Read) {
+        self.due.push_front(read);
+    }
+
+    pub(super) fn next_batch(&mut self) -> Vec<Read> {
+        let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
+        while let Some((aspect, path)) = self.due.front() {
+            bytes += path.len();
+            weight += match aspect {
+                Aspect::Data => 1,
+                Aspect::Children => LIST_WEIGHT,
+            };
+            if !batch.is_empty() && (weight > self.reads_max || bytes > PATH_BYTES_MAX) {
+                break;
+            }
+            batch.extend(self.due.pop_front());
+        }
+        batch
+    }
+
+    /// Sizes the next batch by the data in the last one.
+    pub(super) fn adapt(&mut self, outcomes: &[Outcome]) {
+        let sizes = outcomes.iter().map(|outcome| match outcome {
+            Outcome::Node(node) => node.data.len(),
+            Outcome::Children(_) | Outcome::Missing | Outcome::Denied => 0,
+        });
+        if let Some(average) = sizes.sum::<usize>().checked_div(outcomes.len()) {
+            let tried = self.reads_max.max(4 * outcomes.len()).min(READS_MAX);
+            self.reads_max = (REPLY_BYTES / average.max(1)).clamp(1, tried);
+        }
+    }
+}

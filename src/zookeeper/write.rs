@@ -1,0 +1,91 @@
+//! Writes the steps of a mirror to a replica. IO.
+
+use bytes::Bytes;
+
+use crate::client::Failure;
+use crate::etcd::fingerprint::Fingerprint;
+use crate::etcd::ids::{Revision, Term};
+use crate::ledger::checkpoint::Source;
+use crate::ledger::checkpoint::zookeeper::Mark;
+use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::resolve::{Change, Position};
+use crate::replica::standby::Etcd;
+use crate::replica::{self, Replica};
+
+pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
+    match &replica.checkpoint().source {
+        Source::ZooKeeper(mark) => mark.clone(),
+        Source::Raft | Source::Watch => Mark::default(),
+    }
+}
+
+fn update(replica: &Replica<Etcd>, origin: Origin, change: Change) -> Update {
+    let position = Position {
+        index: replica.checkpoint().index.next(),
+        revision: Revision(stored_mark(replica).zxid),
+        ..Position::START
+    };
+    Update::new(origin, position, change)
+}
+
+/// Rebuilds a damaged or discarded ledger from the stream's copies of its keys.
+pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::Error> {
+    if !replica.checkpoint().is_by_content() {
+        return Ok(());
+    }
+    replica.begin_comparison().await?;
+    let rows = replica.state().keys();
+    let change = Change {
+        puts: rows
+            .map(|(key, meta)| (Bytes::copy_from_slice(key), (*meta).into()))
+            .collect(),
+        ..Change::default()
+    };
+    replica
+        .apply(update(replica, Origin::Installed(Term(0)), change))
+        .await
+}
+
+/// Writes a change in as many transactions as it takes, and the mark with the last one. Returns the
+/// keys that fit into none: unlike log entries, nodes do not depend on each other.
+pub(super) async fn write(
+    replica: &mut Replica<Etcd>,
+    change: Change,
+    mark: Mark,
+) -> Result<Vec<(Bytes, Failure)>, replica::Error> {
+    let mut skipped = Vec::new();
+    // Every session of every client moves the zxid: alone it is not worth a write.
+    let unchanged = Mark {
+        zxid: mark.zxid,
+        ..stored_mark(replica)
+    };
+    if change.is_empty() && mark == unchanged {
+        return Ok(skipped);
+    }
+    let options = replica.options();
+    let mut parts = change.split_until(&|part| {
+        let size = part.size(&options.scope);
+        size.ops <= options.batch_ops_max && size.bytes <= options.batch_bytes_max
+    });
+    parts.reverse();
+    while let Some(mut part) = parts.pop() {
+        if parts.is_empty() {
+            replica.checkpoint_mut().source = Source::ZooKeeper(mark.clone());
+        }
+        let origin = Origin::Entry(Term(0), Fingerprint::of(&[]));
+        match Box::pin(replica.apply(update(replica, origin, part.clone()))).await {
+            Err(replica::Error::TooLarge(failure)) => {
+                match (part.split_off(), part.puts.keys().next()) {
+                    (Some(second), _) => parts.extend([second, part]),
+                    (None, Some(key)) => {
+                        skipped.push((key.clone(), failure));
+                        parts.push(Change::default());
+                    }
+                    (None, None) => return Err(replica::Error::TooLarge(failure)),
+                }
+            }
+            written => written?,
+        }
+    }
+    Ok(skipped)
+}

@@ -1,0 +1,115 @@
+//! An ensemble on the loopback address.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::super::folder::Folder;
+use super::super::{Process, free_port};
+use super::Nodes;
+
+/// The class path for a release of ZooKeeper, or for `dubbo`.
+pub fn jars(name: &str) -> Result<String> {
+    let install = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/zookeeper/install.sh");
+    let output = Command::new(install).arg(name).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(format!("{}/*", String::from_utf8(output.stdout)?.trim()))
+}
+
+/// A JVM that starts quickly.
+pub fn java(class_path: &str) -> Command {
+    let mut java = Command::new("java");
+    java.args([
+        "-XX:TieredStopAtLevel=1",
+        "-XX:+UseSerialGC",
+        "-XX:-UsePerfData",
+        "-Xmx1g",
+    ]);
+    java.args(["-cp", class_path]);
+    java
+}
+
+pub struct ZooKeeper {
+    // Dropped before the folder.
+    pub servers: Vec<Process>,
+    pub addresses: Vec<String>,
+    jars: String,
+    folder: Folder,
+}
+
+impl ZooKeeper {
+    pub async fn start(release: &str) -> Result<Self> {
+        Self::start_with(release, 1, "").await
+    }
+
+    /// `settings` are more lines for each server's configuration.
+    pub async fn start_with(release: &str, size: usize, settings: &str) -> Result<Self> {
+        let mut ensemble = Self {
+            servers: Vec::new(),
+            addresses: Vec::new(),
+            jars: jars(release)?,
+            folder: Folder::new("zookeeper")?,
+        };
+        let mut common = format!(
+            "tickTime=2000\ninitLimit=30\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
+             forceSync=no\npreAllocSize=1024\nclientPortAddress=127.0.0.1\n{settings}\n"
+        );
+        for id in (0..size).filter(|_| size > 1) {
+            writeln!(
+                common,
+                "server.{}=127.0.0.1:{}:{}",
+                id + 1,
+                free_port()?,
+                free_port()?
+            )?;
+        }
+        for id in 0..size {
+            let (home, port) = (ensemble.home(id), free_port()?);
+            fs::create_dir(&home)?;
+            fs::write(home.join("myid"), (id + 1).to_string())?;
+            fs::write(
+                home.join("zoo.cfg"),
+                format!("{common}clientPort={port}\ndataDir={}\n", home.display()),
+            )?;
+            ensemble.addresses.push(format!("127.0.0.1:{port}"));
+            ensemble.servers.push(ensemble.spawn(id)?);
+        }
+        let ready = ensemble.client().await;
+        ready.map_err(|error| error.context(ensemble.servers[0].log_ends()))?;
+        Ok(ensemble)
+    }
+
+    fn home(&self, id: usize) -> PathBuf {
+        self.folder.path().join(id.to_string())
+    }
+
+    fn spawn(&self, id: usize) -> Result<Process> {
+        let mut server = java(&self.jars);
+        server
+            .args([
+                "-Dzookeeper.jmx.log4j.disable=true",
+                "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            ])
+            .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
+            .arg(self.home(id).join("zoo.cfg"));
+        Process::spawn("ZooKeeper", server, &self.home(id).join("log"))
+    }
+
+    /// Kills a server if it runs, and starts it with its data. Does not wait.
+    pub fn respawn(&mut self, id: usize) -> Result<()> {
+        self.servers[id].kill()?;
+        self.servers[id] = self.spawn(id)?;
+        Ok(())
+    }
+
+    pub fn connect_string(&self) -> String {
+        self.addresses.join(",")
+    }
+
+    pub async fn client(&self) -> Result<Nodes> {
+        Nodes::connect(&self.addresses).await
+    }
+}

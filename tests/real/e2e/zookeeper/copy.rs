@@ -1,0 +1,209 @@
+//! Each kind of node and of change, on each kind of server.
+
+use anyhow::{Result, ensure};
+use etcd_client::DeleteOptions;
+use etcd_syncer::etcd::secret::{Credentials, Secret};
+use etcd_syncer::zookeeper::client::codec::Request;
+
+use super::outcome;
+use crate::harness::zookeeper::{
+    Kind, Nodes, PATIENCE, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set,
+    stream, wait_in_sync, wait_keys, wait_reason,
+};
+use crate::harness::{Authority, Cluster, Login, Version, Wanted, cases, free_port, report};
+
+async fn change(nodes: &mut Nodes, round: usize) -> Result<Tree> {
+    let [new, old] = [round + 1, round].map(|round| format!("/dubbo/{round}"));
+    nodes
+        .send([
+            set("/dubbo/configs", &new),
+            set("/dubbo/config/a", &new),
+            create(&new, "", Kind::Persistent),
+            create(&format!("{new}/服务"), "值", Kind::Ephemeral),
+            delete(&format!("{old}/服务")),
+            delete(&old),
+            delete("/dubbo/again"),
+            create("/dubbo/again", "same", Kind::Persistent),
+        ])
+        .await?;
+    let mut tree = nodes.tree("/dubbo").await?;
+    tree.retain(|path, _| !["/dubbo/config", "/dubbo/config/a"].contains(&path.as_str()));
+    Ok(tree)
+}
+
+async fn follows(release: &str, version: Version) -> Result<()> {
+    let (zookeeper, mut etcd) = tokio::try_join!(ZooKeeper::start(release), etcd(version))?;
+    let (server, mut nodes) = (zookeeper.connect_string(), zookeeper.client().await?);
+    let relay = Relay::to(&server).await?;
+    let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
+    let status = wait_in_sync(&mut syncer).await?.to_string();
+    ensure!(
+        status.contains("has no node for 1 key (/dubbo)"),
+        "{status}"
+    );
+    ensure!(status.contains("one-shot") == (release < "3.6"), "{status}");
+    nodes
+        .add(&[
+            "/dubbo",
+            "/dubbo-admin",
+            "/dubbo/config",
+            "/dubbo/config/a",
+            "/dubbo/configs",
+        ])
+        .await?;
+    nodes
+        .add(&["/dubbo/again", "/dubbo/0", "/dubbo/0/服务"])
+        .await?;
+    for round in 0..2 {
+        wait_keys(&etcd, &change(&mut nodes, round).await?).await?;
+    }
+
+    let before = keys(&etcd.client().await?, "/").await?;
+    relay.lead_to(None);
+    wait_reason(&mut syncer, "cannot connect to ZooKeeper").await?;
+    let tree = change(&mut nodes, 2).await?;
+    // Keys return without ZooKeeper.
+    let all = Some(DeleteOptions::new().with_prefix());
+    etcd.client().await?.delete("/", all.clone()).await?;
+    wait_keys(&etcd, &before).await?;
+    relay.lead_to(Some(&server));
+    wait_keys(&etcd, &tree).await?;
+
+    etcd.stop(0).await?;
+    let tree = change(&mut nodes, 3).await?;
+    etcd.restart(0).await?;
+    wait_keys(&etcd, &tree).await?;
+
+    let mut second = stream(&relay.address, &etcd)?.spawn()?;
+    second
+        .wait_status("a replica waits", PATIENCE, |status| {
+            status["phase"] == "waiting"
+        })
+        .await?;
+    syncer.kill()?;
+    wait_keys(&etcd, &change(&mut nodes, 4).await?).await?;
+
+    second.kill()?;
+    etcd.client()
+        .await?
+        .delete("-etcd-syncer-meta-/test/ledger/", all)
+        .await?;
+    let tree = change(&mut nodes, 5).await?;
+    second.respawn()?;
+    wait_keys(&etcd, &tree).await?;
+    let checked = report("check", &etcd, &["--zookeeper-servers", &server]).await?;
+    ensure!(
+        checked["nodes"] == tree.len() && checked["keys"] == serde_json::json!({}),
+        "{checked}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn recursive_watches_follow_through_outages() -> Result<()> {
+    for (release, version) in cases(&[
+        ("3.9", Version::V3_7),
+        ("3.8", Version::V3_6),
+        ("3.6", Version::V3_5),
+    ]) {
+        Box::pin(follows(release, *version)).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_shot_watches_follow_through_outages() -> Result<()> {
+    for release in cases(&["3.4", "3.5"]) {
+        Box::pin(follows(release, Version::V3_4)).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn tls_a_login_and_a_chroot_and_nodes_that_cannot_be_copied() -> Result<()> {
+    let (folder, port, authority) = (
+        tempfile::tempdir()?,
+        free_port()?,
+        Authority::new("zookeeper")?,
+    );
+    let (ca, store) = (
+        authority.write(&folder.path().join("ca.pem"))?,
+        folder.path().join("store.pem"),
+    );
+    let pair = authority.issue(&Wanted::new("both", &["127.0.0.1"]), folder.path(), "both")?;
+    std::fs::write(
+        &store,
+        [std::fs::read(&pair.key)?, std::fs::read(&pair.cert)?].concat(),
+    )?;
+    let settings = format!(
+        "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
+         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
+         ssl.keyStore.location={}\nssl.trustStore.location={}",
+        store.display(),
+        ca.display()
+    );
+    let zookeeper = ZooKeeper::start_with("3.9", 1, &settings).await?;
+    let etcd = Cluster::builder(Version::V3_6)
+        .no_fsync()
+        .secured(Login::Passwords)
+        .start()
+        .await?;
+    let mut nodes = zookeeper.client().await?;
+    nodes
+        .add(&["/prod", "/prod/a", "/prod/a/b", "/other"])
+        .await?;
+    let user = Credentials {
+        name: "dubbo".to_owned(),
+        password: Secret::new("s3cret"),
+    };
+    nodes
+        .send([Request::login(&user), restrict("/prod/a")])
+        .await?;
+    let [right, wrong] = ["s3cret", "other"].map(|password| {
+        let file = folder.path().join(password.len().to_string());
+        std::fs::write(&file, password)
+            .map(|()| [format!("--zookeeper-password-file={}", file.display())])
+    });
+    let right = right?;
+    let mut syncer = stream(&format!("127.0.0.1:{port}/prod"), &etcd)?
+        .env("ETCD_SYNCER_ZOOKEEPER_PREFIX", "/")
+        .env("ETCD_SYNCER_ZOOKEEPER_USER", "dubbo")
+        .env("ETCD_SYNCER_ZOOKEEPER_CACERT", ca)
+        .env("ETCD_SYNCER_ZOOKEEPER_CERT", pair.cert)
+        .env("ETCD_SYNCER_ZOOKEEPER_KEY", pair.key)
+        .args(&right)
+        .spawn()?;
+    let tree = [("/", "/prod"), ("/a", "/prod/a"), ("/a/b", "/prod/a/b")];
+    let mut tree: Tree = tree
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into();
+    wait_in_sync(&mut syncer).await?;
+    etcd.client().await?.delete("/a", None).await?;
+    wait_keys(&etcd, &tree).await?;
+
+    nodes
+        .send([
+            set("/prod/a", &"x".repeat(1_000_000)),
+            set("/prod/a/b", "goes on"),
+        ])
+        .await?;
+    let reason = wait_reason(&mut syncer, "cannot write 1 key (/a)").await?;
+    ensure!(reason.contains("--max-request-bytes=20"), "{reason}");
+    tree.insert("/a/b".to_owned(), "goes on".to_owned());
+    wait_keys(&etcd, &tree).await?;
+    tree.insert("/a".to_owned(), "x".repeat(700_000));
+    nodes.send([set("/prod/a", &tree["/a"])]).await?;
+    wait_in_sync(&mut syncer).await?;
+
+    syncer.respawn_with(wrong?)?;
+    wait_reason(&mut syncer, "denies reading the nodes of 1 key (/a)").await?;
+    wait_keys(&etcd, &tree).await?;
+    let plain = format!("--zookeeper-servers={}/prod", zookeeper.connect_string());
+    let (code, text) = outcome("check", &etcd, &[&plain]).await?;
+    ensure!(
+        code == Some(2) && text.contains("may not be read"),
+        "{text}"
+    );
+    ensure!(!syncer.log()?.contains("s3cret"));
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! A stream from etcd beside other writers.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp};
+
+use crate::harness::zookeeper::{PATIENCE, Tree, etcd, keys, provider, three_writers, wait_keys};
+use crate::harness::{Version, attach, on, report};
+
+#[tokio::test]
+async fn two_streams_and_a_person_keep_their_keys() -> Result<()> {
+    on(&[Version::V3_5], async |version| {
+        Box::pin(three_writers(version, 1, Duration::from_secs(8)))
+            .await
+            .map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<()> {
+    let (mut primary, standby) = tokio::try_join!(etcd(Version::V3_6), etcd(Version::V3_7))?;
+    let (mut writer, mut person) = (primary.client().await?, standby.client().await?);
+    let mut expected = Tree::new();
+    for key in [
+        provider(7, 1),
+        "/dubbo/own".to_owned(),
+        "/leased/a".to_owned(),
+    ] {
+        person.put(key.as_str(), "by hand", None).await?;
+        expected.insert(key, "by hand".to_owned());
+    }
+    let mut syncer = attach(&primary, &standby, &["--shared"]).await?;
+    for first in (0..2_000).step_by(100) {
+        let puts: Vec<_> = (first..first + 100)
+            .map(|number| TxnOp::put(provider(number, 1), "", None))
+            .collect();
+        writer.txn(Txn::new().and_then(puts)).await?;
+    }
+    let lease = writer.lease_grant(3_600, None).await?.id();
+    for key in ["/leased/a", "/leased/b"] {
+        writer
+            .put(key, "", Some(PutOptions::new().with_lease(lease)))
+            .await?;
+    }
+    let mut all = keys(&writer, "/").await?;
+    all.extend(expected.clone());
+    wait_keys(&standby, &all).await?;
+    // With their conditions these deletions exceed one request.
+    writer
+        .delete("/dubbo/", Some(DeleteOptions::new().with_prefix()))
+        .await?;
+    let mut all = expected.clone();
+    all.insert("/leased/b".to_owned(), String::new());
+    wait_keys(&standby, &all).await?;
+
+    let endpoints = format!(
+        "--primary-endpoints={}",
+        primary.client_endpoints().join(",")
+    );
+    let checked = report("check", &standby, &[&endpoints, "--quick"]).await?;
+    ensure!(checked["shadowed"] == 1, "{checked}");
+    syncer.respawn_with(["--history=last"])?;
+    ensure!(
+        syncer.wait_exit(PATIENCE).await? == Some(15),
+        "it ran without --shared"
+    );
+    person.delete("/leased/b", None).await?;
+    let checked = report("check", &standby, &[&endpoints, "--repair"]).await?;
+    ensure!(
+        checked["repaired"]["differences"]["missing"]["count"] == 1,
+        "{checked}"
+    );
+
+    primary.kill(0)?;
+    report("promote", &standby, &["--yes"]).await?;
+    wait_keys(&standby, &all).await?;
+    ensure!(
+        keys(&person, "-etcd-syncer-meta-/test/copy/")
+            .await?
+            .is_empty()
+    );
+    person.lease_revoke(lease).await?;
+    wait_keys(&standby, &expected).await
+}

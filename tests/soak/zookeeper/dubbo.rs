@@ -1,0 +1,84 @@
+//! Dubbo's own libraries on both sides.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use crate::harness::zookeeper::{PATIENCE, ZooKeeper, etcd, jars, java, stream, wait_in_sync};
+use crate::harness::{Process, Version, eventually, free_port};
+
+const SOURCE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/zookeeper/dubbo/Greeting.java"
+);
+
+fn start(folder: &Path, name: &str, args: &[&str]) -> Result<Process> {
+    let mut program = java(&format!("{}:.", jars("dubbo")?));
+    program
+        .current_dir(folder)
+        // Dubbo refuses to register a loopback address, but takes a name for one.
+        .env("DUBBO_IP_TO_BIND", "provider.test")
+        .args([
+            "-Djdk.net.hosts.file=hosts",
+            "-Ddubbo.network.interface.ignored=.*",
+        ])
+        // Its cache of the registry lies there, and must not be shared.
+        .arg(format!("-Duser.home={name}"))
+        .args(
+            ["lang", "math"]
+                .map(|package| format!("--add-opens=java.base/java.{package}=ALL-UNNAMED")),
+        )
+        .arg("Greeting")
+        .args(args);
+    Process::spawn(name, program, &folder.join(format!("{name}.log")))
+}
+
+async fn hears(consumer: &Process, line: &str) -> Result<()> {
+    eventually(line, PATIENCE, async || {
+        ensure!(
+            consumer.log()?.lines().last() == Some(line),
+            "{}",
+            consumer.log_ends()
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_consumer_on_etcd_calls_providers_from_zookeeper() -> Result<()> {
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    std::fs::write(
+        folder.join("hosts"),
+        format!("127.0.0.1 localhost provider.test {host}\n"),
+    )?;
+    let compiled = Command::new("javac")
+        .args(["-cp", &jars("dubbo")?, SOURCE, "-d"])
+        .arg(folder)
+        .output()?;
+    ensure!(compiled.status.success(), "{compiled:?}");
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+    let registry = format!("zookeeper://{}", zookeeper.connect_string());
+    let consumer = start(
+        folder,
+        "consumer",
+        &[&format!("etcd3://{}", etcd.client_address(0)?)],
+    )?;
+    hears(&consumer, "no provider").await?;
+    for port in [free_port()?, free_port()?].map(|port| port.to_string()) {
+        let mut provider = start(folder, &port, &[&registry, &port])?;
+        let heard = hears(&consumer, &format!("hello from {port}")).await;
+        heard.map_err(|error| error.context(provider.log_ends()))?;
+        provider.terminate(PATIENCE).await?;
+        hears(&consumer, "no provider").await?;
+    }
+    println!("{}", wait_in_sync(&mut syncer).await?["source"]["rows"]);
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! A Dubbo registry in ZooKeeper: under faults, against the clock, and with Dubbo's own clients.
+
+mod churn;
+mod dubbo;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use tokio::time::sleep;
+
+use crate::harness::zookeeper::{
+    Kind, Relay, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
+};
+use crate::harness::{Cluster, Version};
+use churn::Churn;
+
+fn setting(name: &str, default: u64) -> Result<u64> {
+    let given = std::env::var(format!("ETCD_SYNCER_TEST_{name}"));
+    Ok(given.map_or(Ok(default), |text| text.parse())?)
+}
+
+/// With fsync, as it is killed.
+async fn durable_etcd() -> Result<Cluster> {
+    Cluster::builder(Version::V3_6)
+        .extra_args(["--auto-compaction-retention=3m"])
+        .start()
+        .await
+}
+
+#[tokio::test]
+async fn three_writers_share_a_prefix() -> Result<()> {
+    let (minutes, seed) = (setting("MINUTES", 3)?, setting("SEED", fastrand::u64(..))?);
+    let tally = Box::pin(three_writers(
+        Version::V3_6,
+        seed,
+        Duration::from_secs(60 * minutes),
+    ))
+    .await?;
+    println!("{minutes} minutes, seed {seed}: {tally:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
+    let (mut zookeeper, mut etcd) =
+        tokio::try_join!(ZooKeeper::start_with("3.9", 3, ""), durable_etcd())?;
+    let mut relays = Vec::new();
+    for address in &zookeeper.addresses {
+        relays.push(Relay::to(address).await?);
+    }
+    let servers: Vec<&str> = relays.iter().map(|relay| relay.address.as_str()).collect();
+    let mut churn = Churn::register(&zookeeper).await?;
+    let mut syncer = stream(&servers.join(","), &etcd)?.spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    let (client, mut cuts) = (etcd.client().await?, 0);
+    let faults = async {
+        let mut clock = tokio::time::interval(Duration::from_secs(1));
+        for second in 0..600 {
+            clock.tick().await;
+            match second {
+                // One after the other, so that a leader is among them.
+                40 | 80 | 120 => drop(zookeeper.servers[second / 40 - 1].kill()?),
+                55 | 95 | 135 => zookeeper.respawn(second / 40 - 1)?,
+                200 => zookeeper
+                    .servers
+                    .iter_mut()
+                    .try_for_each(|it| it.kill().map(drop))?,
+                260 => (0..3).try_for_each(|id| zookeeper.respawn(id))?,
+                360 => etcd.kill(0)?,
+                420 => etcd.spawn(0)?,
+                170 | 330 | 500 | 550 => syncer.respawn()?,
+                _ if second % 5 == 3 => {
+                    relays.iter().for_each(Relay::cut);
+                    cuts += 1;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    };
+    Box::pin(churn.run(client, faults)).await?;
+    let status = wait_in_sync(&mut syncer).await?;
+    wait_keys(&etcd, &zookeeper.client().await?.tree("/dubbo").await?).await?;
+    let log = syncer.log()?;
+    let [comparisons, holds] =
+        ["compared the tree", "holding back"].map(|line| log.matches(line).count());
+    println!(
+        "equal after {cuts} cuts, {comparisons} comparisons, {holds} holds; {}",
+        status["primary_state"]
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn delay_from_node_to_key() -> Result<()> {
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start_with("3.9", 3, ""), durable_etcd())?;
+    let mut churn = Churn::register(&zookeeper).await?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    let cpu = syncer.cpu_seconds()?;
+    Box::pin(churn.run(etcd.client().await?, async {
+        sleep(Duration::from_secs(60)).await;
+        Ok(())
+    }))
+    .await?;
+    println!(
+        "the stream took {:.1} CPU s and {} MiB",
+        syncer.cpu_seconds()? - cpu,
+        syncer.peak_rss_bytes()? >> 20
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn first_copy_of_100_000_nodes() -> Result<()> {
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), durable_etcd())?;
+    let mut nodes = zookeeper.client().await?;
+    nodes.add_services(1_000).await?;
+    nodes
+        .send((0..100_000).map(|number| create(&provider(number, 1_000), "host", Kind::Ephemeral)))
+        .await?;
+    let mut last = (Instant::now(), zookeeper.servers[0].cpu_seconds()?);
+    let mut lap = |name: &str| {
+        let now = (Instant::now(), zookeeper.servers[0].cpu_seconds()?);
+        println!(
+            "{name}: {:.1?}, ZooKeeper {:.1} CPU s",
+            now.0 - last.0,
+            now.1 - last.1
+        );
+        last = now;
+        anyhow::Ok(())
+    };
+    let tree = nodes.tree("/dubbo").await?;
+    ensure!(tree.len() == 102_001);
+    lap("reading one request at a time, without writing")?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    lap("first copy")?;
+    syncer.respawn()?;
+    wait_in_sync(&mut syncer).await?;
+    lap("restart and comparison")?;
+    println!(
+        "{} MiB of memory, {} MiB in etcd",
+        syncer.peak_rss_bytes()? >> 20,
+        etcd.status(0).await?.db_size() >> 20
+    );
+    wait_keys(&etcd, &tree).await
+}

@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+#
+# Puts the jars of ZooKeeper servers, or of Dubbo, into the cache that also holds etcd, and prints
+# the folder of each. Needs Maven.
+#
+#   tests/zookeeper/install.sh [3.4|3.5|3.6|3.8|3.9|dubbo]...
+#
+# Without arguments: 3.4 and 3.9, which `make test` runs.
+set -euo pipefail
+
+here=$(cd "$(dirname "$0")" && pwd)
+cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cache}/etcd-syncer}/zookeeper"
+
+install() {
+  local pom="$here/pom.xml" release folder
+  case "$1" in
+    3.4) release=3.4.14 ;;
+    3.5) release=3.5.10 ;;
+    3.6) release=3.6.4 ;;
+    3.8) release=3.8.4 ;;
+    3.9) release=3.9.3 ;;
+    dubbo) release=2.7.23 pom="$here/dubbo/pom.xml" ;;
+    *)
+      echo "usage: $0 [3.4|3.5|3.6|3.8|3.9|dubbo]..." >&2
+      exit 64
+      ;;
+  esac
+  folder="$cache/$release-$(cksum < "$pom" | cut -d' ' -f1)"
+  [[ -d "$folder" ]] || (
+    flock 9
+    [[ ! -d "$folder" ]] || exit 0
+    echo "install.sh: installing $1 into $folder" >&2
+    rm -rf "$folder.part"
+    MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" \
+      mvn --batch-mode --quiet --strict-checksums --file "$pom" -Drelease="$release" \
+      -DoutputDirectory="$folder.part" \
+      org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies >&2
+    mv "$folder.part" "$folder"
+  ) 9> "$cache/.lock"
+  echo "$folder"
+}
+
+(($# > 0)) || set -- 3.4 3.9
+mkdir -p "$cache"
+for wanted in "$@"; do
+  install "$wanted"
+done
