@@ -88,4 +88,5 @@ pub mod snapshot;
 pub mod status;
 pub mod switchover;
 pub mod tls;
+pub mod watch;
 pub mod zookeeper;

@@ -20,6 +20,7 @@ mod learner;
 mod primary;
 mod report;
 mod standby;
+mod watch;
 
 use crate::config::{Config, Peers};
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -30,6 +31,7 @@ use report::Report;
 pub use add::Added;
 pub use detach::{Detaching, Leftover};
 pub use report::{Check, Outcome};
+pub use watch::look as look_for_watch;
 
 /// Which learner is to be added.
 #[derive(Clone, Debug)]
@@ -64,18 +66,18 @@ impl Attaching {
         if let Some(primary) = &primary {
             learner::check(config, primary, &self.urls(), &mut report);
             open = Box::pin(Open::to(config, primary, &mut report)).await;
+            if let Some(open) = &open {
+                watch::check_distribution(&open.cluster, &primary.members, &mut report).await;
+            }
             // Members that know us have nothing to find out.
             if primary.us.is_none() {
                 door = Box::pin(door::check(&self.peers, primary, &mut report)).await;
             }
         }
-        host::check(
-            config,
-            open.as_ref().map(|open| open.used_bytes),
-            &mut report,
-        );
+        let used_bytes = open.as_ref().map(|open| open.used_bytes);
+        host::check(config, used_bytes, &mut report);
         if let Some(primary) = &primary {
-            Box::pin(standby::check(config, primary, open.as_ref(), &mut report)).await;
+            Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
             // That takes seconds.
             if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {
                 open.check_log(primary, &mut report).await;

@@ -7,7 +7,7 @@ use etcd_client::AlarmType;
 
 use self::limits::Limits;
 use super::judge::{self, Fit};
-use super::primary::{Open, PATIENCE, Primary, size};
+use super::primary::{PATIENCE, Primary, size};
 use super::report::Report;
 use crate::client::{Cluster, Members, Role};
 use crate::config::Config;
@@ -24,7 +24,7 @@ const TXN_OPS: usize = 128;
 pub(super) async fn check(
     config: &Config,
     primary: &Primary,
-    open: Option<&Open>,
+    used_bytes: Option<u64>,
     report: &mut Report<'_>,
 ) {
     for doubt in config.replica.scope.prefixes().doubts() {
@@ -68,7 +68,9 @@ pub(super) async fn check(
     }
     let checkpoint = contact.checkpoint.as_ref();
     // A stream that waits for a snapshot does not go on from its index.
-    if checkpoint.is_none_or(|checkpoint| checkpoint.is_whole() && !checkpoint.resync) {
+    if checkpoint.is_none_or(|checkpoint| {
+        checkpoint.is_whole() && !checkpoint.resync && !checkpoint.is_watched()
+    }) {
         let held = checkpoint.map_or(RaftIndex(0), |checkpoint| checkpoint.index);
         super::learner::check_acknowledged(config, primary, held, report);
     }
@@ -76,7 +78,7 @@ pub(super) async fn check(
     match Box::pin(config.standby.connect(Role::STANDBY)).await {
         Ok(cluster) => {
             if let Err(fatal) =
-                check_limits(config, &cluster, &contact, primary, open, report).await
+                check_limits(config, &cluster, &contact, primary, used_bytes, report).await
             {
                 report.error("standby", fatal.message, None);
             }
@@ -163,7 +165,10 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
     }
     let found =
         "the standby has its own: watches and locks of clients end when they are moved to it";
-    let primary = config.primary_options();
+    let mut primary = config.primary_options();
+    if config.source.peers().is_none() {
+        primary += " --source=watch";
+    }
     let remedy = format!(
         "to change that, begin with a copy of the primary: `etcd-syncer seed {primary} seed.db` writes \
          it, and prints the commands that come next"
@@ -177,7 +182,7 @@ async fn check_limits(
     cluster: &Cluster,
     contact: &Contact,
     primary: &Primary,
-    open: Option<&Open>,
+    used_bytes: Option<u64>,
     report: &mut Report<'_>,
 ) -> Result<(), Fatal> {
     let alarms = cluster.alarms().await?;
@@ -200,7 +205,7 @@ async fn check_limits(
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
     let (ours, silent) = Box::pin(asking).await;
     let is_known = check_known("standby", &silent, report);
-    let is_roomy = check_room(&ours, open, report);
+    let is_roomy = check_room(&ours, used_bytes, report);
     let takes_all = check_requests(config, primary, &ours, report).await;
     let mut is_fine = is_known && is_roomy && takes_all;
     if contact.txn_ops_max < TXN_OPS {
@@ -228,9 +233,9 @@ fn check_known(side: &str, silent: &[String], report: &mut Report<'_>) -> bool {
     silent.is_empty()
 }
 
-fn check_room(standby: &[Limits], open: Option<&Open>, report: &mut Report<'_>) -> bool {
+fn check_room(standby: &[Limits], used_bytes: Option<u64>, report: &mut Report<'_>) -> bool {
     let least = standby.iter().min_by_key(|member| member.quota_bytes);
-    let (Some(least), Some(used)) = (least, open.map(|open| open.used_bytes)) else {
+    let (Some(least), Some(used)) = (least, used_bytes) else {
         return true;
     };
     if used.saturating_add(used / 4) <= least.quota_bytes {

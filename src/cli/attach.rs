@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use super::ask::is_confirmed;
 use super::report::{print_json, say};
 use super::text::Screen;
-use crate::attach::{Added, Attaching, Check, Detaching, Known, Leftover, Outcome};
+use crate::attach::{Added, Attaching, Check, Detaching, Known, Leftover, Outcome, look_for_watch};
 use crate::client::aloud;
-use crate::config::{self, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
+use crate::config::{self, Client, Config, PrimaryArgs, RunArgs, Source, TlsArgs, advertised_url};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 
@@ -81,6 +81,9 @@ struct Attached<'a> {
 pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
     let config = args.run.check().map_err(usage)?;
+    if let Source::Watch(client, _) = &config.source {
+        return check_watch(&config, client, &args.verb);
+    }
     let Some(peers) = config.source.peers().cloned() else {
         return Err(Fatal::new(
             Exit::Usage,
@@ -93,13 +96,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
         replicas: args.replica_peer_urls.concat(),
     };
     let (verb, runtime) = (args.verb, super::runtime()?);
-    let screen = Screen::of_stdout();
-    let mut show = |check: &Check| {
-        if !verb.json {
-            // The terminal may be gone; the outcome is in the exit code, too.
-            let _gone = row(check, screen, &mut io::stdout());
-        }
-    };
+    let mut show = rows(&verb);
     let looking = Box::pin(attaching.look(&mut show));
     let known = runtime.block_on(aloud("looking at both clusters", looking));
     let done = runtime.block_on(async { Box::pin(change(&attaching, &known, &verb)).await });
@@ -116,6 +113,38 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
              not run yet, and watch it with `etcd-syncer status --watch`."
         );
         say(&text)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn rows(verb: &Verb) -> impl FnMut(&Check) {
+    let screen = Screen::of_stdout();
+    move |check: &Check| {
+        if !verb.json {
+            // The terminal may be gone; the outcome is in the exit code, too.
+            let _gone = row(check, screen, &mut io::stdout());
+        }
+    }
+}
+
+/// A watch needs nothing added.
+fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fatal> {
+    let mut show = rows(verb);
+    let looking = Box::pin(look_for_watch(config, client, &mut show));
+    let checks = &super::runtime()?.block_on(aloud("looking at both clusters", looking));
+    if verb.json {
+        print_json(&Attached {
+            checks,
+            added: None,
+        })?;
+    }
+    if checks.iter().any(|check| check.outcome == Outcome::Error) {
+        return Err(Fatal::new(Exit::Failed, "not ready: see the errors above"));
+    }
+    if !verb.json {
+        say(
+            "\nA watch adds nothing to the primary. Start `etcd-syncer run` with the same options.",
+        )?;
     }
     Ok(Exit::Ok)
 }

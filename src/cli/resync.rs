@@ -28,12 +28,17 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),
     };
+    let at_once = match before.is_watched() {
+        true => String::new(),
+        false => format!(
+            "\nA leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
+             make another member the leader (`etcdctl move-leader`), or {again}."
+        ),
+    };
     let text = format!(
         "Stream {:?} was at index {}, revision {}. It begins with a snapshot of the primary again, of \
          which only what differs is written. Until then the standby can be promoted as it is.\n\
-         A process that runs for it ends now (exit code 18): start it again.\n\
-         A leader sends a snapshot when its log no longer reaches back to it. To get one at once, \
-         make another member the leader (`etcdctl move-leader`), or {again}.",
+         A process that runs for it ends now (exit code 18): start it again.{at_once}",
         args.stream.name, before.index, before.revision,
     );
     say(&text)?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::replay::cluster;
 use super::report;
 use crate::client::aloud;
-use crate::config::{self, PrimaryArgs, StreamName, TlsArgs};
+use crate::config::{self, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
@@ -46,6 +46,8 @@ pub(super) struct Args {
     #[command(flatten)]
     primary: PrimaryArgs,
     #[command(flatten)]
+    source: SourceName,
+    #[command(flatten)]
     tls: TlsArgs,
     #[command(flatten)]
     stream: StreamName,
@@ -73,6 +75,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     }
     let options = Options {
         from,
+        source: args.source.source,
         stream: args.stream.name,
         output: args.output,
         overwrite: args.force,
@@ -81,7 +84,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         let seeding = Box::pin(options.seed());
         aloud("copying the primary's database", seeding).await
     })?;
-    let next = Next::of(&report, &args.initial_cluster);
+    let next = Next::of(&report, options.source, &args.initial_cluster);
     report::print(&next, args.json, print)?;
     Ok(Exit::Ok)
 }
@@ -111,7 +114,7 @@ struct Next<'a> {
 }
 
 impl<'a> Next<'a> {
-    fn of(report: &'a Report, members: &[(String, String)]) -> Self {
+    fn of(report: &'a Report, source: SourceKind, members: &[(String, String)]) -> Self {
         let list = members.iter().map(|(name, url)| format!("{name}={url}"));
         let list = list.collect::<Vec<_>>().join(",");
         // No other cluster may have it, least of all the primary.
@@ -140,15 +143,24 @@ impl<'a> Next<'a> {
             .iter()
             .any(|url| url.starts_with("https:"));
         let scheme = if is_tls { "https" } else { "http" };
-        let run = command(&[
-            "etcd-syncer run",
-            &option("stream", &report.stream),
-            &option("primary-peer-urls", &report.primary_peer_urls.join(",")),
-            &option("primary-endpoints", &report.primary_endpoints.join(",")),
-            &format!("--listen-peer-url={scheme}://0.0.0.0:2390"),
-            &format!("--advertise-peer-url={scheme}://THIS_HOST:2390"),
-            "--standby-endpoints=http://HOST1:2379",
-        ]);
+        let run = if source == SourceKind::Watch {
+            command(&[
+                "etcd-syncer run --source watch",
+                &option("stream", &report.stream),
+                &option("primary-endpoints", &report.primary_endpoints.join(",")),
+                "--standby-endpoints=http://HOST1:2379",
+            ])
+        } else {
+            command(&[
+                "etcd-syncer run",
+                &option("stream", &report.stream),
+                &option("primary-peer-urls", &report.primary_peer_urls.join(",")),
+                &option("primary-endpoints", &report.primary_endpoints.join(",")),
+                &format!("--listen-peer-url={scheme}://0.0.0.0:2390"),
+                &format!("--advertise-peer-url={scheme}://THIS_HOST:2390"),
+                "--standby-endpoints=http://HOST1:2379",
+            ])
+        };
         Self {
             report,
             restore: restore.collect(),
@@ -225,7 +237,11 @@ mod tests {
             primary_endpoints: vec!["http://p:2379".to_owned()],
         };
         let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
-        let next = Next::of(&report, &members.map(|text| member(text).unwrap()));
+        let next = Next::of(
+            &report,
+            SourceKind::Raft,
+            &members.map(|text| member(text).unwrap()),
+        );
         assert_eq!(
             next.restore,
             [("a", "http://a:1"), ("b", "http://b:1,http://b:2")].map(|(name, urls)| format!(

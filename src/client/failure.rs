@@ -130,6 +130,12 @@ impl Failure {
             .any(|text| self.reason().contains(text))
     }
 
+    /// True if the user is logged in, and lacks a right.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        self.reason().contains("permission denied")
+    }
+
     /// Says which endpoint it was, where only one of several may be at fault.
     #[must_use]
     pub fn from_endpoint(self, endpoint: &str) -> Self {

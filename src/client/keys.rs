@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader, Txn, TxnResponse};
 
-use super::{ANSWER_BYTES_MAX, Cluster, Failure};
+use super::{ANSWER_BYTES_MAX, Cluster, Failure, Role};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
@@ -30,7 +30,13 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::ask`].
     pub async fn about(&self) -> Result<About, Failure> {
-        about(&self.get(b"-", GetOptions::new().with_count_only()).await?)
+        self.about_by(b"-").await
+    }
+
+    /// The same by a read of this key, for a user who may not read all.
+    pub async fn about_by(&self, key: &[u8]) -> Result<About, Failure> {
+        let answer = self.get(key, GetOptions::new().with_count_only()).await?;
+        about(answer.header())
     }
 
     /// Goes to the first endpoint that answers, from the one in use on.
@@ -46,7 +52,12 @@ impl Cluster {
                 kv.get("-", Some(counted)).await
             });
             match asked.await {
-                Ok(answer) => return about(&answer),
+                Ok(answer) => return about(answer.header()),
+                // The user of a primary may be limited to a prefix.
+                Err(failure) if failure.is_denied() && self.role() == Role::PRIMARY => {
+                    let status = self.status().await.map_err(|_| failure)?;
+                    return about(status.header());
+                }
                 Err(failure @ Failure::Refused(_)) => return Err(failure),
                 Err(failure) => {
                     first.get_or_insert(failure);
@@ -163,8 +174,7 @@ impl Cluster {
     }
 }
 
-fn about(answer: &GetResponse) -> Result<About, Failure> {
-    let header = answer.header();
+fn about(header: Option<&ResponseHeader>) -> Result<About, Failure> {
     let header = header.ok_or_else(|| Failure::Unknown("an answer without a header".to_owned()))?;
     Ok(About {
         cluster: ClusterId(header.cluster_id()),

@@ -5,10 +5,12 @@
 //! answered with TTL 0, and a question about its time to live with TTL -1. `v3_server.go`,
 //! `LeaseRenew`: a follower asks the leader for each, over a connection of its own.
 
+use std::collections::BTreeMap;
+
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
 use etcd_client::{Error, LeaseGrantOptions, LeaseKeepAliveStream, LeaseKeeper};
 use futures_util::future::{self, Either};
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
@@ -82,8 +84,24 @@ impl Cluster {
         answers.into_iter().collect()
     }
 
+    /// The granted TTL of each lease in seconds, None for one that does not exist. Needs no right
+    /// to the keys of the leases.
+    pub async fn granted_ttls(
+        &self,
+        leases: Vec<LeaseId>,
+    ) -> Result<BTreeMap<LeaseId, Option<i64>>, Failure> {
+        let asked = leases.into_iter().map(|lease| async move {
+            let answer = self.ask_about_lease(lease, false).await?;
+            Ok((lease, answer.map(|answer| answer.granted_ttl)))
+        });
+        stream::iter(asked)
+            .buffer_unordered(AT_A_TIME)
+            .try_collect()
+            .await
+    }
+
     async fn look_at_lease(&self, lease: LeaseId) -> Result<Option<Granted>, Failure> {
-        let answer = self.ask_about_lease(lease).await?;
+        let answer = self.ask_about_lease(lease, true).await?;
         Ok(answer.map(|answer| Granted {
             ttl: answer.granted_ttl,
             has_keys: !answer.keys.is_empty(),
@@ -94,11 +112,9 @@ impl Cluster {
     pub(super) async fn ask_about_lease(
         &self,
         lease: LeaseId,
+        keys: bool,
     ) -> Result<Option<PbLeaseTimeToLiveResponse>, Failure> {
-        let request = etcdpb::LeaseTimeToLiveRequest {
-            id: lease.0,
-            keys: true,
-        };
+        let request = etcdpb::LeaseTimeToLiveRequest { id: lease.0, keys };
         let asked = self.ask_for(TIME_TO_LIVE, &request).await;
         let answer: PbLeaseTimeToLiveResponse = match asked {
             Err(Failure::LeaseNotFound(_)) => return Ok(None),

@@ -286,7 +286,7 @@ impl Cluster {
         let leases = self.leases().await.map_err(failed)?;
         let (read, asked) = (&read, leases.into_iter());
         let asked = asked.map(|id| async move {
-            let answer = self.ask_about_lease(id).await?;
+            let answer = self.ask_about_lease(id, true).await?;
             Ok(answer.map(|answer| (id, read(answer.granted_ttl, &answer.keys))))
         });
         let answers: Vec<Result<Option<(LeaseId, T)>, Failure>> =

@@ -11,7 +11,8 @@
 //! want of a token, or of a newer one, was not applied: it is sent once more after a login.
 //!
 //! No request here can stop a member, whatever the members run. `AuthStatus` would: members of 3.5
-//! and later put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it.
+//! and later put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
+//! [`Cluster::auth_status`] sends it only to a cluster whose members all run 3.5 or later.
 
 mod failure;
 mod keys;
@@ -20,6 +21,7 @@ mod maintenance;
 mod members;
 mod release;
 mod wait;
+mod watch;
 
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,6 +34,7 @@ pub use keys::{About, Stored};
 pub use leases::Granted;
 pub use members::{Figures, Members, Reading};
 pub use wait::{Wait, aloud};
+pub use watch::{Watch, Watched, record};
 
 use crate::etcd::channel::ChannelTimeouts;
 use crate::etcd::session::{self, Connection, LoginOutcome, Session};

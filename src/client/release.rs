@@ -1,4 +1,4 @@
-//! Which release all members of the standby have.
+//! Which release all members of a cluster have.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,21 @@ const UNSETTLED_MAX: Duration = Duration::from_secs(30);
 const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
 const DOWNGRADE_VALIDATE: i32 = 0;
 
+const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
+
 impl Cluster {
+    /// Whether auth is enabled, and its revision; none unless all members are known to survive the
+    /// question.
+    pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, Failure> {
+        if self.takes_hashes().await != Ok(true) {
+            return Ok(None);
+        }
+        let status: etcdpb::AuthStatusResponse = self
+            .ask_for(AUTH_STATUS, &etcdpb::AuthStatusRequest {})
+            .await?;
+        Ok(Some((status.enabled, status.auth_revision)))
+    }
+
     /// Whether the hash of a password can be set: whether all members run 3.5 or later.
     ///
     /// # Errors

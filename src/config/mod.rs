@@ -27,7 +27,7 @@ pub use error::Error;
 pub use file::File;
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
-pub use source::Source;
+pub use source::{Source, SourceKind, SourceName, Watching};
 pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
@@ -63,6 +63,10 @@ pub struct RunArgs {
     primary: PrimaryArgs,
     #[command(flatten)]
     zookeeper: zookeeper::ZooKeeperArgs,
+    #[command(flatten)]
+    source: SourceName,
+    #[command(flatten)]
+    watching: Watching,
     #[command(flatten)]
     process: ProcessArgs,
 }
@@ -320,13 +324,13 @@ impl RunArgs {
             skip_verify: false,
             min_version,
         };
+        let primary = self.primary.check(min_version)?;
+        let is_watch = self.source.source == SourceKind::Watch;
         let source = if self.zookeeper.ensemble.is_given() {
             let for_etcd = [
                 ("primary-peer-urls", self.peers.names_primary()),
-                (
-                    "primary-endpoints",
-                    self.primary.clone().check(min_version)?.is_some(),
-                ),
+                ("primary-endpoints", primary.is_some()),
+                ("source", is_watch),
                 ("capture", process.capture.is_some()),
                 ("dump-state", process.dump_state.is_some()),
                 (
@@ -338,10 +342,12 @@ impl RunArgs {
                 self.zookeeper
                     .check(&for_etcd, &mut replica.scope, min_version)?,
             )
+        } else if is_watch {
+            self.watching
+                .check(primary.clone(), process.capture.is_some())?
         } else {
             Source::Raft(self.peers.check(min_version)?)
         };
-        let primary = self.primary.check(min_version)?;
         let status = status.load(None, |settings| settings)?;
         Ok(Config {
             status_tls: status,

@@ -1,14 +1,79 @@
 //! The kinds of source that a stream can follow.
 
-use super::Peers;
+use std::time::Duration;
+
+use super::units::{at_least, timeout};
+use super::values::{choice, required};
+use super::{Client, Error, Peers};
 use crate::tls::Tls;
 use crate::zookeeper;
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[command(next_help_heading = "Primary")]
+pub struct SourceName {
+    /// How the primary is followed: as a learner of its raft log (raft), or through its client API
+    /// (watch), which needs --primary-endpoints and none of the peer options.
+    #[arg(long = "source", env = "ETCD_SYNCER_SOURCE", default_value = "raft", value_parser = choice(KINDS))]
+    pub source: SourceKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceKind {
+    Raft,
+    Watch,
+}
+
+const KINDS: &[(&str, SourceKind)] = &[("raft", SourceKind::Raft), ("watch", SourceKind::Watch)];
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[command(next_help_heading = "Limits")]
+pub struct Watching {
+    /// With --source watch: how often the primary is asked for leases without keys, users,
+    /// compactions and its count of keys.
+    #[arg(
+        long = "watch-poll-every",
+        env = "ETCD_SYNCER_WATCH_POLL_EVERY",
+        default_value = "30s",
+        value_parser = timeout,
+        value_name = "TIME"
+    )]
+    pub poll_every: Duration,
+
+    /// With --source watch: most revisions that a watch is asked to catch up, which holds up the
+    /// primary's writes. A standby that lacks more is compared with a copy of the primary.
+    #[arg(
+        long = "watch-catch-up-max",
+        env = "ETCD_SYNCER_WATCH_CATCH_UP_MAX",
+        default_value_t = 10_000,
+        value_parser = at_least(0_usize),
+        value_name = "N"
+    )]
+    pub catch_up_max: usize,
+}
+
+impl Watching {
+    pub(super) fn check(self, primary: Option<Client>, captures: bool) -> Result<Source, Error> {
+        if captures {
+            return Err(Error::Value {
+                option: "source",
+                value: "watch".to_owned(),
+                why: "it has no raft log for --capture to record",
+            });
+        }
+        Ok(Source::Watch(
+            Box::new(required("primary-endpoints", primary)?),
+            self,
+        ))
+    }
+}
 
 #[derive(Clone, Debug)]
 pub enum Source {
     /// The primary's raft log, received as a learner.
     Raft(Peers),
     ZooKeeper(zookeeper::Settings),
+    /// The primary's client API.
+    Watch(Box<Client>, Watching),
 }
 
 impl Source {
@@ -18,6 +83,7 @@ impl Source {
         match self {
             Self::Raft(_) => "raft",
             Self::ZooKeeper(_) => "zookeeper",
+            Self::Watch(..) => "watch",
         }
     }
 
@@ -25,7 +91,7 @@ impl Source {
     pub fn peers(&self) -> Option<&Peers> {
         match self {
             Self::Raft(peers) => Some(peers),
-            Self::ZooKeeper(_) => None,
+            Self::ZooKeeper(_) | Self::Watch(..) => None,
         }
     }
 

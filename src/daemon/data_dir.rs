@@ -76,6 +76,18 @@ impl DataDir {
     }
 }
 
+/// A file for a copy of the primary. Its name is fixed, so killed processes leave at most one.
+pub(super) fn copy_file(folder: &Path) -> std::io::Result<tempfile::NamedTempFile> {
+    const NAME: &str = "primary.db";
+    if folder.join(NAME).exists() {
+        std::fs::remove_file(folder.join(NAME))?;
+    }
+    tempfile::Builder::new()
+        .prefix(NAME)
+        .rand_bytes(0)
+        .tempfile_in(folder)
+}
+
 /// The number in the file; one that is drawn now if there is none.
 fn replica(file: &mut File) -> std::io::Result<u64> {
     let mut text = String::new();

@@ -21,6 +21,7 @@ mod promoted;
 mod raft;
 mod turn;
 mod waiting;
+mod watch;
 mod zookeeper;
 
 use std::net::SocketAddr;
@@ -113,6 +114,10 @@ async fn take_turns(process: &Process) -> Result<Exit, Fatal> {
     loop {
         process.board.clear();
         let over = match &process.config.source {
+            Source::Watch(client, options) => {
+                let live = |turn| watch::live(turn, (**client).clone(), *options);
+                Box::pin(process.portless_turn(is_first, live)).await
+            }
             Source::Raft(peers) => Box::pin(raft::turn(process, peers, is_first)).await,
             Source::ZooKeeper(settings) => {
                 let live = |turn| zookeeper::live(turn, settings.clone());

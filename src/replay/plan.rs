@@ -37,6 +37,10 @@ impl ReplayPlan {
     ) -> Result<Self, Fatal> {
         check_until(held, options)?;
         let database = source.database(options)?;
+        if held.is_watched() && !held.is_by_content() {
+            let database = database.filter(|database| database.contents.revision >= held.revision);
+            return Self::installing(source, &database.ok_or_else(|| watched(held))?, held);
+        }
         // Only a database can repair a standby that is between two states.
         let is_between = held.phase != Phase::Streaming;
         let is_usable = |database: &Installable<'_>| {
@@ -64,7 +68,15 @@ impl ReplayPlan {
             drop(source.entries(held)?);
             return Ok(Self::without(held));
         };
-        let target = source.target(&database)?;
+        Self::installing(source, &database, held)
+    }
+
+    fn installing(
+        source: &ReplayFiles,
+        database: &Installable<'_>,
+        held: &Checkpoint,
+    ) -> Result<Self, Fatal> {
+        let target = source.target(database)?;
         let then = Checkpoint {
             index: target.index,
             term: target.term,
@@ -92,6 +104,16 @@ impl ReplayPlan {
     }
 }
 
+fn watched(held: &Checkpoint) -> Fatal {
+    let message = format!(
+        "a watch wrote this standby, so it has no place in the raft log, and no database in these \
+         files is as new as its revision {}. Go without the files; or, if `etcd-syncer dump wal` shows \
+         later writes, run `etcd-syncer resync` and `etcd-syncer replay --data-dir`",
+        held.revision
+    );
+    Fatal::new(Exit::CannotResume, message)
+}
+
 fn between(held: &Checkpoint) -> Fatal {
     let index = held.index;
     let message = format!(
@@ -116,7 +138,9 @@ fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
 
 /// A replay cannot roll the standby back.
 fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
-    let index = options.until_index.filter(|until| *until < held.index);
+    let index = options
+        .until_index
+        .filter(|until| *until < held.index && !held.is_watched());
     let revision = options
         .until_revision
         .filter(|until| *until < held.revision && held.index > RaftIndex(0));

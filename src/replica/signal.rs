@@ -16,6 +16,10 @@ pub enum Signal {
     Hurry,
     /// The answer of a process that has more to write, though the checkpoint may stand still.
     Busy,
+    /// From a process that follows by a watch, while the checkpoint is still the learner's.
+    Watching,
+    /// From `check` or `switch` to a watch, which lowers it after it has polled the users.
+    Poll,
 }
 
 impl Signal {
@@ -23,8 +27,16 @@ impl Signal {
         // No stream has such a name.
         lease_of(&match self {
             Self::Hurry => format!("{stream}\0hurry"),
+            Self::Watching => format!("{stream}\0watching"),
+            Self::Poll => format!("{stream}\0poll"),
             Self::Busy => format!("{stream}\0busy"),
         })
+    }
+
+    /// Keeps it up; false if it was lowered.
+    pub async fn renew(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
+        let ttls = standby.renew(&[self.lease(stream)]).await?;
+        Ok(ttls.iter().any(Option::is_some))
     }
 
     /// Raises it for the next few seconds.

@@ -15,6 +15,7 @@ use super::{End, Replica};
 use crate::client::Members;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
+use crate::ledger::checkpoint::Source;
 use crate::pipeline::plan::{Origin, Update};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN};
 
@@ -103,6 +104,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         primary: Option<&Members>,
         stop: &CancellationToken,
     ) -> Result<(), End> {
+        // Only the raft log leaves TTLs in doubt.
+        if self.checkpoint.source != Source::Raft {
+            self.doubts.leases.clear();
+        }
         let Some(primary) = primary else {
             return Ok(());
         };

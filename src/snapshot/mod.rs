@@ -17,6 +17,7 @@
 //! etcd `server/storage/schema/`, `server/storage/mvcc/kvstore.go`, 3.4 to 3.7, and bbolt.
 
 pub mod bbolt;
+mod compose;
 mod contents;
 mod error;
 mod file;
@@ -29,12 +30,13 @@ mod state;
 mod store;
 mod values;
 
+pub use compose::compose;
 pub use contents::{ClusterInfo, Compaction, Contents, Raft};
 pub use error::DatabaseError;
 pub use file::{DbFile, FileError};
 pub use history::{KeyVersion, Made, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
-pub use read::{cluster, position, read};
+pub use read::{auth, cluster, position, read};
 pub use saved::{FileForm, check_hash, hash};
 pub use seed::{SeedError, write_seed};
 pub use store::{ConfState, Downgrade, Flaw, LeaseRecord};

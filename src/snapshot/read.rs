@@ -74,6 +74,11 @@ pub fn cluster<S: PageSource>(source: S) -> Result<ClusterInfo, DatabaseError> {
     })
 }
 
+/// Reads only users and roles.
+pub fn auth<S: PageSource>(source: S) -> Result<AuthState, DatabaseError> {
+    Buckets::of(&Database::open(source)?)?.auth()
+}
+
 /// The buckets that were not read yet.
 struct Buckets<'a, S> {
     walker: Walker<'a, S>,

@@ -17,11 +17,10 @@ use tokio_util::sync::CancellationToken;
 use super::clusters::Clusters;
 use super::known::Known;
 use super::steps::Steps;
-use super::stream;
 use super::survey::Status;
+use super::{stream, watched};
 use crate::client::Role;
 use crate::config::Client;
-use crate::etcd::ids::RaftIndex;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
@@ -31,8 +30,8 @@ use crate::{replay, replica};
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
                       entries with --accept-loss";
 
-/// Writes everything to the standby that it lacks and that can be had; the index that it is at
-/// then.
+/// Writes everything to the standby that it lacks and that can be had; how many entries
+/// that were.
 ///
 /// # Errors
 /// If entries are missing that a member has and does not give, or files cannot be read.
@@ -40,21 +39,26 @@ pub(super) async fn drain(
     clusters: &Clusters,
     known: &Known,
     steps: &mut Steps<'_>,
-) -> Result<RaftIndex, Fatal> {
+) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let (mut held, _) = clusters.checkpoint(&mut standby).await?;
+    let mut brought = 0;
     if !clusters.remains.data_dirs.is_empty() {
         let from = replay::ReplayFrom::DataDirs(clusters.remains.data_dirs.clone());
         let report = Box::pin(replay(clusters, from, &held)).await?;
         steps.done(describe("the disks", &held, &report));
+        brought = entries(&held, &report);
         held = clusters.checkpoint(&mut standby).await?.0;
     }
     let Some((endpoint, status)) = survivor(clusters, known, &held) else {
-        return Ok(held.index);
+        return Ok(brought);
     };
-    let (primary, missing) = (clusters.primary.as_ref(), status.index.0 - held.index.0);
+    let (primary, missing) = (
+        clusters.primary.as_ref(),
+        status.ahead_of(&held).unwrap_or_default(),
+    );
     let Some(primary) = primary else {
-        return Ok(held.index);
+        return Ok(brought);
     };
     let fetched = Box::pin(fetch(primary, endpoint)).await.map_err(|error| {
         let message = format!(
@@ -63,13 +67,21 @@ pub(super) async fn drain(
         );
         Fatal::new(error.exit, message)
     })?;
+    if held.is_watched() {
+        Box::pin(watched::install(clusters, fetched.path())).await?;
+        steps.done(format!(
+            "brought {} over from {endpoint}",
+            counted(missing, "revision")
+        ));
+        return Ok(missing);
+    }
     let from = replay::ReplayFrom::Snapshot {
         file: fetched.path().to_owned(),
         wal: None,
     };
     let report = Box::pin(replay(clusters, from, &held)).await?;
     steps.done(describe(endpoint, &held, &report));
-    Ok(report.to)
+    Ok(brought + entries(&held, &report))
 }
 
 /// The member to take entries from that the standby lacks, if there is one.
@@ -83,9 +95,9 @@ fn survivor<'a>(
         return None;
     }
     let (endpoint, status) = known.primary.furthest()?;
-    let completes = !held.is_whole() && status.index >= held.index;
+    let (ahead, completes) = (status.ahead_of(held)?, !held.is_whole());
     // After the freeze there are only writes that were refused.
-    let has_more = known.checkpoint.frozen.is_none() && status.index > held.index;
+    let has_more = known.checkpoint.frozen.is_none() && ahead > 0;
     (completes || has_more).then_some((endpoint, status))
 }
 
@@ -98,7 +110,9 @@ pub(super) fn can_complete(clusters: &Clusters, known: &Known) -> bool {
 pub(super) fn check_survivor(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))
-            if clusters.remains.data_dirs.is_empty() && status.version.starts_with("3.4.") =>
+            if clusters.remains.data_dirs.is_empty()
+                && !known.checkpoint.is_watched()
+                && status.version.starts_with("3.4.") =>
         {
             let missing = status.index.0.saturating_sub(known.checkpoint.index.0);
             let message = format!(
@@ -154,9 +168,16 @@ async fn fetch(primary: &Client, endpoint: &str) -> Result<NamedTempFile, Fatal>
     Ok(file)
 }
 
+/// For a watch only those with a revision can be counted.
+fn entries(held: &Checkpoint, report: &replay::ReplayReport) -> u64 {
+    match held.is_watched() {
+        true => report.revision.0.abs_diff(held.revision.0),
+        false => held.index.distance_to(report.to),
+    }
+}
+
 fn describe(source: &str, held: &Checkpoint, report: &replay::ReplayReport) -> String {
-    let (to, revision) = (report.to, report.revision);
-    let entries = to.0.saturating_sub(held.index.0);
+    let (entries, revision) = (entries(held, report), report.revision);
     let doubtful: u64 = report.undetermined.iter().map(|tail| tail.count).sum();
     let left = match doubtful {
         0 => String::new(),

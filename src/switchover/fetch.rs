@@ -17,14 +17,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_client::{ResponseHeader, StatusResponse, Txn, TxnOp};
+use tempfile::NamedTempFile;
 
 use crate::client::{Cluster, Role};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::member::Member;
-use crate::exit::{Exit, Fatal};
+use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::Target;
-use crate::snapshot::{Contents, Raft};
+use crate::snapshot::{self, Contents, DbFile, Raft};
 
 /// What a database alone does not tell, as far as it is known.
 #[derive(Clone, Debug)]
@@ -85,9 +86,27 @@ pub(super) async fn fetch(
     let mut message = causes.join("; ");
     if REFUSALS.iter().any(|text| message.contains(text)) {
         message += ": --primary-user and --primary-password-file must name a user with role root, \
-                    or --primary-cert its certificate";
+                    or --primary-cert its certificate. With --source watch, `seed` and `run` need only \
+                    the right to read all keys";
     }
     Err(Fatal::new(Exit::Failed, message))
+}
+
+/// Fetches a snapshot with its place in the raft log, to be installed.
+pub async fn fetch_target(
+    primary: &Client,
+    file: &NamedTempFile,
+    ours: Option<&Bytes>,
+) -> Result<Target, Fatal> {
+    let fetching = fetch(primary, file.as_file(), ours);
+    let origin = Box::pin(fetching).await?;
+    let unreadable = |error: &dyn std::error::Error| {
+        let message = format!("cannot read the primary's database: {}", with_causes(error));
+        Fatal::new(Exit::Failed, message)
+    };
+    let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
+    let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
+    origin.target(file.path(), &raft)
 }
 
 async fn fetch_from(member: &Client, file: &File, ours: Option<&Bytes>) -> Result<Origin, Fatal> {
@@ -216,7 +235,7 @@ impl Origin {
     }
 
     /// The database that was fetched to `path`, to be installed.
-    pub(super) fn target(&self, path: &Path, raft: &Raft) -> Result<Target, Fatal> {
+    fn target(&self, path: &Path, raft: &Raft) -> Result<Target, Fatal> {
         let (voters, learners) = self.told().unwrap_or_default();
         Ok(Target {
             path: path.to_owned(),

@@ -1,7 +1,7 @@
 //! What a promotion finds. Pure, but for the question whether the standby has room.
 
 use super::survey::Survey;
-use crate::etcd::ids::{ClusterId, RaftIndex};
+use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion};
 use crate::replica::standby::{Guard, Leases};
@@ -21,15 +21,18 @@ impl Known {
     /// Entries that a surviving member knows and the standby lacks.
     #[must_use]
     pub fn missing(&self) -> Option<u64> {
-        self.missing_after(self.checkpoint.index)
+        self.missing_after(&self.checkpoint)
     }
 
-    pub(super) fn missing_after(&self, held: RaftIndex) -> Option<u64> {
+    pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
         if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
             return None;
         }
-        let index = self.primary.index()?;
-        Some(index.0.saturating_sub(held.0))
+        let ahead = self
+            .primary
+            .statuses()
+            .map(|status| status.ahead_of(held).unwrap_or_default());
+        ahead.max()
     }
 }
 

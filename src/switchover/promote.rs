@@ -7,7 +7,7 @@ use super::known::{BETWEEN_STATES, Known, check_room, half_installed};
 use super::report::Report;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
-use super::{opening, still};
+use super::{opening, still, watched};
 use crate::client::{Role, aloud};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::plural::counted;
@@ -115,9 +115,12 @@ async fn take_over(
     let still = aloud("waiting until the stream stands still", standing).await?;
     steps.done(format!("the stream stands still at index {still}"));
     let draining = Box::pin(drain(clusters, known, steps));
-    let index = aloud("bringing over what is left of the primary", draining).await?;
+    let brought = aloud("bringing over what is left of the primary", draining).await?;
     let replica = Box::pin(take(clusters, standby, steps)).await?;
-    Ok((replica, index.0.saturating_sub(still.0)))
+    if let Some(step) = watched::unknown_ttls(&replica) {
+        steps.done(step);
+    }
+    Ok((replica, brought))
 }
 
 /// Raises the standby's raft index beyond the primary's, if `most` entries are enough: writes
@@ -183,7 +186,12 @@ pub(super) async fn finish(
     mut steps: Steps<'_>,
 ) -> Result<Report, Fatal> {
     let checkpoint = &promoting.record().checkpoint;
-    let (index, frozen) = (checkpoint.index, checkpoint.frozen);
+    let (mut index, frozen) = (checkpoint.index, checkpoint.frozen);
+    if checkpoint.is_watched() {
+        // Its counter leaves out entries. Each revision took one.
+        let least = RaftIndex(checkpoint.revision.0.unsigned_abs());
+        index = known.primary.index().unwrap_or(index.max(least));
+    }
     let primary = left_behind(clusters, known, checkpoint);
     // Who is still logged in with a password waits until the raft index is that of the login.
     // So it can be raised when clients are there, and granted leases have raised it by then.
@@ -215,7 +223,7 @@ pub(super) async fn finish(
         revision: checkpoint.revision.0,
         written_at: checkpoint.time,
         brought_over: 0,
-        missing_at_least: known.missing_after(checkpoint.index),
+        missing_at_least: known.missing_after(checkpoint),
         leases: opened.leases,
         users_without_password: promoting.not_carried().iter().cloned().collect(),
         alarms: alarms

@@ -11,7 +11,8 @@ use super::clusters::Clusters;
 use super::known::Known;
 use super::promote::raise_index;
 use super::steps::Steps;
-use super::{still, stream};
+use super::stream::Goal;
+use super::{still, stream, watched};
 use crate::client::{Cluster, aloud};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::plural::counted;
@@ -75,6 +76,12 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Known) -> Result<Cours
     {
         return Ok(Course::Exact);
     }
+    let (mut standby, _) = clusters.standby().await?;
+    if watched::is_watched(&mut standby, &clusters.stream).await?
+        && let Some(why) = watched::ask_to_poll(&mut standby, &clusters.stream).await?
+    {
+        return Err(Fatal::new(Exit::Failed, why));
+    }
     wait_for_standby(clusters, &primary, Course::Exact).await
 }
 
@@ -137,8 +144,11 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
         // The question is an entry of the log, and so it is what the standby must get.
         let question = question::member(fastrand::u32(..));
         check_alarms(&primary.alarms_asked_as(question).await?)?;
-        let index = primary.index().await?;
-        let late = stream::follows(&mut standby, &clusters.stream, (question, index)).await?;
+        let goal = match watched::is_watched(&mut standby, &clusters.stream).await? {
+            true => Goal::revision_of(primary).await?,
+            false => Goal::Entry(question, primary.index().await?),
+        };
+        let late = stream::follows(&mut standby, &clusters.stream, goal).await?;
         if let Some(why) = late {
             return Err(Fatal::new(Exit::Failed, why));
         }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::client::Cluster;
 use crate::config::Client;
-use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::CompactionPolicy;
@@ -34,18 +35,45 @@ pub(super) async fn checkpoint(
     Ok((checkpoint, stored.mod_revision))
 }
 
-/// Waits until the standby has the primary's entries up to `index`, or answers a question that is
-/// one of them: then it lacks only such without a revision. What is wrong, if it takes too long.
+/// A place in the primary's history that the standby is to reach.
+#[derive(Clone, Copy)]
+pub(super) enum Goal {
+    /// The entries up to this index, or the answer to a question among them: then the standby lacks
+    /// only entries without a revision.
+    Entry(MemberId, RaftIndex),
+    Revision(Revision),
+}
+
+impl Goal {
+    /// The primary's revision now.
+    pub(super) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
+        let about = primary
+            .about()
+            .await
+            .map_err(|failure| primary.fatal("ask", &failure))?;
+        Ok(Self::Revision(Revision(about.revision)))
+    }
+}
+
+/// Waits until the standby has reached the goal. Returns the reason if that takes too long.
 pub(super) async fn follows(
     standby: &mut Etcd,
     stream: &str,
-    (question, index): (MemberId, RaftIndex),
+    goal: Goal,
 ) -> Result<Option<String>, Fatal> {
-    let (answer, began) = (question::answer(question), Instant::now());
+    let began = Instant::now();
     let mut written = (0, began);
     loop {
         let (checkpoint, revision) = checkpoint(standby, stream).await?;
-        if checkpoint.index >= index || standby.is_granted(answer).await? {
+        let is_reached = match goal {
+            Goal::Entry(question, index) => {
+                checkpoint.index >= index || standby.is_granted(question::answer(question)).await?
+            }
+            Goal::Revision(revision) => {
+                checkpoint.phase == Phase::Streaming && checkpoint.revision >= revision
+            }
+        };
+        if is_reached {
             return Ok(None);
         }
         // While a snapshot is installed, the index stays, and the checkpoint is written.
@@ -53,17 +81,23 @@ pub(super) async fn follows(
             written = (revision, Instant::now());
         }
         if written.1.elapsed() > STILL_MAX || began.elapsed() > BEHIND_MAX {
-            return Ok(Some(late(&checkpoint, index)));
+            return Ok(Some(late(&checkpoint, goal)));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-fn late(checkpoint: &Checkpoint, index: RaftIndex) -> String {
-    let held = checkpoint.index;
+fn late(checkpoint: &Checkpoint, goal: Goal) -> String {
+    let places = match goal {
+        Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
+        Goal::Revision(revision) => format!(
+            "revision {}, and the primary at {revision}",
+            checkpoint.revision
+        ),
+    };
     match checkpoint.phase {
         Phase::Streaming => format!(
-            "the standby does not follow: it is at index {held}, and the primary at {index}. Is a \
+            "the standby does not follow: it is at {places}. Is a \
              syncer running? See `etcd-syncer status`"
         ),
         Phase::Installing { .. } => {

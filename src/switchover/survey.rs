@@ -16,6 +16,7 @@ use crate::client::{Cluster, Failure, Members, Role};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 
 /// How long a member may take. A linearizable read without a quorum takes longer.
@@ -41,6 +42,17 @@ pub struct Status {
     pub database_bytes: i64,
     /// Whose alarms keep the primary from taking writes, as after a switch-over.
     pub frozen_by: Vec<MemberId>,
+}
+
+impl Status {
+    /// Entries that the member has after a checkpoint; none if it is behind. For a watch only those
+    /// with a revision can be counted.
+    pub(super) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
+        match held.is_watched() {
+            true => u64::try_from(self.revision - held.revision.0).ok(),
+            false => self.index.0.checked_sub(held.index.0),
+        }
+    }
 }
 
 impl Answer {
@@ -131,10 +143,7 @@ impl Survey {
 
 /// Fails if an endpoint belongs to another cluster than the others, or than the stream's primary.
 /// Those that do not answer do not count.
-pub(super) async fn must_be_one(
-    primary: &Client,
-    expected: Option<ClusterId>,
-) -> Result<(), Fatal> {
+pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Result<(), Fatal> {
     let members = Members::new(primary.endpoints.clone(), &primary.session);
     let mut first = expected;
     for (endpoint, cluster) in members.clusters(PATIENCE).await {

@@ -18,10 +18,11 @@ use super::ready::{Course, INDEX_RAISED_MAX, prepare};
 use super::report::Report;
 use super::steps::{Done, Steps};
 use super::thaw::{begin_thaw, wait_for_thaw};
+use super::watched::LastPoll;
 use crate::client::Cluster;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::freeze;
 use crate::replica::standby::{Etcd, Failure, Leases as _};
 use crate::replica::{Kept, Replica};
@@ -99,13 +100,14 @@ async fn switch_alone(
         let promoting = Box::pin(promote_alone(clusters, known, steps));
         return promoting.await.map_err(stays_frozen);
     }
+    let last_poll = Box::pin(LastPoll::prepare(clusters, &mut standby)).await?;
     let kept = Kept::default();
     let _renewing = keep_leases(clusters, &kept);
     if before.is_empty() {
         Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?;
     }
     let began = Instant::now();
-    let opening = freeze_and_open(clusters, &primary, &before, known, (kept, steps));
+    let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, (kept, steps));
     let mut report = Box::pin(opening).await?;
     let seconds = began.elapsed().as_secs_f64();
     report.seconds_without_writes = before.is_empty().then_some(seconds);
@@ -118,11 +120,14 @@ async fn freeze_and_open(
     primary: &Cluster,
     before: &[MemberId],
     known: &Known,
+    last_poll: Option<LastPoll>,
     (kept, mut steps): (Kept, Steps<'_>),
 ) -> Result<Report, Fatal> {
     let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
-    let freezing = Box::pin(freeze(clusters, primary, own, &members, &mut steps));
+    let freezing = Box::pin(freeze(
+        clusters, primary, own, &members, last_poll, &mut steps,
+    ));
     let frozen = tokio::time::timeout(TAKEN_MAX, freezing).await;
     let replica = match frozen.unwrap_or_else(|_| Err(no_answer(TAKEN_MAX))) {
         Ok(replica) => replica,
@@ -160,15 +165,21 @@ async fn freeze(
     primary: &Cluster,
     own: MemberId,
     members: &[MemberId],
+    last_poll: Option<LastPoll>,
     steps: &mut Steps<'_>,
 ) -> Result<Replica<Etcd>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     primary.freeze(own).await?;
     steps.done("froze the primary: it takes no writes any more".to_owned());
     let began = Instant::now();
+    let (revision, _) = primary.size().await?;
     let checkpoint = loop {
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
-        if is_last(&checkpoint, members) {
+        let has_all = match last_poll {
+            Some(_) => checkpoint.phase == Phase::Streaming && checkpoint.revision.0 >= revision,
+            None => is_last(&checkpoint, members),
+        };
+        if has_all {
             break checkpoint;
         }
         if began.elapsed() > FROZEN_MAX {
@@ -181,7 +192,6 @@ async fn freeze(
         }
         tokio::time::sleep(LOOK_EVERY).await;
     };
-    let (revision, _) = primary.size().await?;
     if Revision(revision) != checkpoint.revision {
         let message = format!(
             "the primary is at revision {revision}, and the standby holds {}: they differ",
@@ -192,7 +202,10 @@ async fn freeze(
     steps.done(format!(
         "the standby holds everything, up to revision {revision}"
     ));
-    Box::pin(take(clusters, standby, steps)).await
+    match last_poll {
+        Some(poll) => Box::pin(poll.finish(clusters, own, steps)).await,
+        None => Box::pin(take(clusters, standby, steps)).await,
+    }
 }
 
 /// Clears our own alarms after an error, unless somebody else promotes the standby, and says

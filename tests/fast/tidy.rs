@@ -29,16 +29,21 @@ const IMPORTS: &[(&str, &str)] = &[
         "etcd exit learner ledger peer pipeline replica snapshot",
     ),
     (
-        "daemon",
-        "client config etcd exit learner ledger peer pipeline replay replica status tls zookeeper",
+        "watch",
+        "client config etcd exit ledger pipeline replica snapshot",
     ),
     (
         "switchover",
-        "client config etcd exit ledger pipeline replay replica snapshot tls",
+        "client config etcd exit ledger pipeline replay replica snapshot tls watch",
+    ),
+    (
+        "daemon",
+        "client config etcd exit learner ledger peer pipeline replay replica status \
+         switchover tls watch zookeeper",
     ),
     (
         "attach",
-        "client config etcd exit peer pipeline replica switchover tls",
+        "client config etcd exit peer pipeline replica switchover tls watch",
     ),
     (
         "cli",
@@ -118,6 +123,7 @@ const PURE: &[&str] = &[
     "replica/standby/request",
     "replica/standby/shared/rule",
     "snapshot/bbolt/",
+    "snapshot/compose",
     "snapshot/contents",
     "snapshot/error",
     "snapshot/keys/",
@@ -130,6 +136,11 @@ const PURE: &[&str] = &[
     "status/pace",
     "status/sync",
     "switchover/advice",
+    "watch/events",
+    "watch/leases",
+    "watch/mirror",
+    "watch/overlay",
+    "watch/progress",
     "switchover/check/difference",
     "zookeeper/client/codec",
     "zookeeper/hold",

@@ -25,6 +25,7 @@ const DRY_RUN: Brief = ("dry-run", "Look, and change nothing");
 const YES: Brief = ("yes", "Do not ask");
 const ABORT: Brief = ("abort", "Take back an unfinished one");
 const JSON: Brief = ("json", "Print JSON");
+const SOURCE: Brief = ("source", "raft (a learner), or watch");
 const PEERS: Brief = ("primary-peer-urls", "Peer URLs of the primary");
 const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
 const LISTEN: Brief = ("listen-peer-url", "Where to listen for its members");
@@ -48,6 +49,7 @@ const SUBCOMMANDS: &[Summary] = &[
             YES,
             ("replica-peer-urls", "Peer URLs of the other replicas"),
             JSON,
+            SOURCE,
             PEERS,
             PRIMARY,
             LISTEN,
@@ -60,6 +62,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "run",
         about: "Follow the primary, and keep the standby equal to it",
         options: &[
+            SOURCE,
             PEERS,
             PRIMARY,
             LISTEN,
@@ -131,6 +134,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ("from", "Use this saved snapshot"),
             ("initial-cluster", "Members of the standby"),
             ("force", "Overwrite the file"),
+            SOURCE,
             JSON,
             PRIMARY,
             STREAM,

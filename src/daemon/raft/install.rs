@@ -6,16 +6,47 @@ use std::sync::Arc;
 use super::App;
 use super::stream::{Session, Source};
 use crate::config::OnNewHistory;
+use crate::daemon::data_dir::copy_file;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::learner::{Cut, Delivery};
 use crate::peer::snapshot::SpoolFile;
+use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
 use crate::status::Phase;
+use crate::switchover::fetch_target;
 
 impl App {
+    /// Gives a standby that a watch wrote its place in the raft log. No revision tells its index,
+    /// so a snapshot is fetched; only the revisions after the checkpoint are written.
+    pub(super) async fn leave_watch(
+        &self,
+        replica: &mut Replica<Etcd>,
+        rules: Rules,
+    ) -> Result<(), Fatal> {
+        let config = &self.turn.config;
+        let Some(primary) = &config.primary else {
+            let message = "a watch wrote this standby: go on with --source watch, or give \
+                           --primary-endpoints, so that a snapshot tells its place in the raft log";
+            return Err(Fatal::new(Exit::CannotResume, message));
+        };
+        let what = "fetching a snapshot, to go on from the checkpoint of a watch";
+        tracing::info!("{what}");
+        self.turn.contacting(what);
+        let file = copy_file(&config.data_dir).map_err(|error| {
+            Fatal::new(
+                Exit::DataDir,
+                format!("cannot write to --data-dir: {error}"),
+            )
+        })?;
+        let target = fetch_target(primary, &file, None).await?;
+        self.turn.board.phase.send_replace(Phase::Installing(None));
+        let installed = Box::pin(replica.install(target, rules)).await;
+        installed.map_err(|error| Fatal::new(error.halt().exit, error))
+    }
+
     /// Waits for a snapshot, as the standby is between two states of the primary, or somebody asked
     /// for one.
     pub(super) async fn await_snapshot(&self, source: &mut Source) -> Option<Delivery> {

@@ -110,7 +110,16 @@ impl App {
             }
         };
         let found = found.of_member(joined.identity.us);
-        Box::pin(self.turn.take(found.held_by(self.holder_among(joined)))).await
+        match Box::pin(self.turn.take(found.held_by(self.holder_among(joined)))).await? {
+            Some(mut replica) if replica.checkpoint().is_watched() => {
+                let left = self
+                    .turn
+                    .unless_stopped(Box::pin(self.leave_watch(&mut replica, rules)))
+                    .await;
+                Ok(left.transpose()?.map(|()| replica))
+            }
+            claimed => Ok(claimed),
+        }
     }
 
     /// We, as checkpoints are to name us, and where the other replicas are.

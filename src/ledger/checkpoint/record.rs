@@ -141,6 +141,11 @@ impl Checkpoint {
         }
     }
 
+    #[must_use]
+    pub fn is_watched(&self) -> bool {
+        self.source == Source::Watch
+    }
+
     /// Moves it past an update.
     pub fn advance(&mut self, update: &Update) {
         match update.origin {
@@ -148,6 +153,10 @@ impl Checkpoint {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
             }
             Origin::Installed(term) => {
+                // A snapshot with a term is a place in the raft log again.
+                if term > Term(0) {
+                    self.source = Source::Raft;
+                }
                 (self.term, self.fingerprint) = (term, None);
                 (self.phase, self.releases) = (Phase::Streaming, None);
             }

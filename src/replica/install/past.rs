@@ -7,23 +7,23 @@
 use bytes::Bytes;
 
 use crate::etcd::ids::Revision;
-use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
+use crate::pipeline::scope::Scope;
 use crate::snapshot::{LiveKey, LiveKeys};
 
 /// The first key that the snapshot has as it was by revision `held`, and `before`, of which that is
-/// the revision, has not.
+/// the revision, has not. Only keys in `known` count.
 pub(super) fn contradiction(
     snapshot: &LiveKeys,
     digests: &[Digest],
     before: &PrimaryState,
     held: Revision,
+    known: &Scope,
 ) -> Option<(Bytes, Revision)> {
-    let ours = reserved::range();
     let mut old = snapshot
         .iter()
         .zip(digests)
-        .filter(|(live, _)| live.modified <= held && !ours.contains(live.key));
+        .filter(|(live, _)| live.modified <= held && known.contains(live.key));
     let found = old.find(|(live, digest)| {
         let same = before.key(live.key);
         !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)

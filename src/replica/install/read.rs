@@ -40,6 +40,8 @@ pub(super) struct Known {
     /// The snapshot's history is replayed as long as this is set.
     pub(super) replays: Arc<AtomicBool>,
     pub(super) scope: Arc<Scope>,
+    /// The keys that the ledger is sure to have: a watch may lack the right to read the others.
+    pub(super) ledger_scope: Arc<Scope>,
 }
 
 pub(super) enum Message {
@@ -93,6 +95,9 @@ fn read(
     let source = Awaited { file, messages };
     let mut contents = snapshot::read(&source)?;
     check(&source, &contents, target, &known)?;
+    if contents.is_composed() {
+        contents.auth = known.before.auth().clone();
+    }
     // Up to 3.4 not every entry is noted in the database.
     contents.raft.index = target.index;
     let keys = contents.keys.len();
@@ -166,7 +171,13 @@ fn check(
         return Ok(());
     }
     let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
-    match contradiction(&contents.keys, &digests, &known.before, held) {
+    match contradiction(
+        &contents.keys,
+        &digests,
+        &known.before,
+        held,
+        &known.ledger_scope,
+    ) {
         None => Ok(()),
         Some((key, revision)) => Err(Error::Rewritten {
             key: ShownKey(key),

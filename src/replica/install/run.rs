@@ -118,6 +118,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn known(&mut self, basis: Basis, settings: &Settings) -> Result<Known, Error> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
+        let ledger_scope = match self.checkpoint.is_watched() {
+            true => Arc::clone(&scope),
+            false => Arc::default(),
+        };
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Known {
                 before: by_ledger,
@@ -134,6 +138,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                         ),
                 )),
                 scope,
+                ledger_scope,
             },
             Basis::Content => Known {
                 before: content_of(&mut self.writer, &scope, settings.clone()).await?,
@@ -141,6 +146,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 is_followed: false,
                 replays: Arc::default(),
                 scope,
+                ledger_scope,
             },
         })
     }

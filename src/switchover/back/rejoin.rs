@@ -13,14 +13,13 @@ use crate::config::Client;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
 use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
-use crate::exit::{Exit, Fatal, with_causes};
+use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Rules};
 use crate::replica::install::{Tally, Target};
 use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Rejoining, Shown, take_user_back};
-use crate::snapshot::{self, DbFile};
 use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
@@ -102,18 +101,7 @@ impl Options {
         let (primary, _, _) = self.of(&self.primary).let_in().await?;
         let file = self.file()?;
         let ours = reserved::padding_key(&self.stream);
-        let fetching = fetch::fetch(&primary, file.as_file(), Some(&ours));
-        let origin = Box::pin(fetching).await?;
-        let unreadable = |error: &dyn std::error::Error| {
-            let message = format!(
-                "cannot read the new primary's database: {}",
-                with_causes(error)
-            );
-            Fatal::new(Exit::Failed, message)
-        };
-        let source = DbFile::open(file.path()).map_err(|error| unreadable(&error))?;
-        let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
-        let target = origin.target(file.path(), &raft)?;
+        let target = fetch::fetch_target(&primary, &file, Some(&ours)).await?;
         Ok((file, target))
     }
 

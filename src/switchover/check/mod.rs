@@ -204,7 +204,8 @@ impl<'a> Both<'a> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
-        let (_, keys) = primary.cluster().size().await?;
+        // Only for the progress bar: our user may have no right to keys out of scope.
+        let (_, keys) = primary.cluster().size().await.unwrap_or_default();
         report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
         let asked = standby.page_with(&KeyRange::single(&key), &key).await;

@@ -21,7 +21,8 @@ use crate::pipeline::question;
 use crate::pipeline::resolve::{AuthState, PrimaryState};
 use crate::replica::standby::{Auth, Etcd, Failure, read_users};
 use crate::replica::{Wanted, known};
-use crate::switchover::stream;
+use crate::switchover::stream::{self, Goal};
+use crate::switchover::watched;
 
 /// A comparison, and what it found.
 #[derive(Clone, Debug, Default)]
@@ -101,7 +102,8 @@ impl Options {
             Some(_) | None => first,
         };
         let read = |ttl, keys: &[Vec<u8>]| Leased::of(ttl, keys.iter().map(Vec::as_slice));
-        let leases = Box::pin(primary.lease_table(read)).await?;
+        let leases = Box::pin(primary.lease_table(read)).await;
+        let leases = leases.map_err(|fatal| Fatal::new(Exit::CannotTell, fatal))?;
         let asked = self.primary.cluster(Role::PRIMARY, PATIENCE);
         let mut asked = Etcd::new(asked);
         Box::pin(asked.cluster().reach())
@@ -144,7 +146,10 @@ impl Options {
                 });
             }
         }
-        let is_quiet = is_quiet && primary.index().await? == last;
+        // A watch writes polled users a moment later, so it needs the further rounds.
+        let is_quiet = is_quiet
+            && !watched::is_watched(&mut standby, &self.stream).await?
+            && primary.index().await? == last;
         state.quiet = is_quiet.then_some(Quiet(first, last));
         Ok(state)
     }
@@ -156,13 +161,19 @@ impl Options {
         standby: &mut Etcd,
         index: RaftIndex,
     ) -> Result<Reached, Fatal> {
-        let (checkpoint, _) = stream::checkpoint(standby, &self.stream).await?;
-        if checkpoint.index >= index {
-            return Ok(Reached::All);
-        }
-        let question = question::member(fastrand::u32(..));
-        primary.alarms_asked_as(question).await?;
-        let asked = (question, index.next());
+        let asked = if watched::is_watched(standby, &self.stream).await? {
+            if let Some(why) = watched::ask_to_poll(standby, &self.stream).await? {
+                tracing::warn!("{why}");
+            }
+            Goal::revision_of(primary).await?
+        } else {
+            if stream::checkpoint(standby, &self.stream).await?.0.index >= index {
+                return Ok(Reached::All);
+            }
+            let question = question::member(fastrand::u32(..));
+            primary.alarms_asked_as(question).await?;
+            Goal::Entry(question, index.next())
+        };
         match stream::follows(standby, &self.stream, asked).await? {
             None => Ok(Reached::ButEntriesWithoutRevision),
             Some(why) => Err(Fatal::new(Exit::CannotTell, why)),

@@ -64,7 +64,7 @@ pub(super) fn failed(output: &Path, error: &dyn std::error::Error) -> Fatal {
     Fatal::new(Exit::Failed, message)
 }
 
-fn folder(output: &Path) -> &Path {
+pub(super) fn folder(output: &Path) -> &Path {
     let folder = output
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());

@@ -16,24 +16,26 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::config::Client;
+use crate::config::{Client, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger;
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, Source};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, Rules, Settings,
 };
-use crate::pipeline::scope::Prefixes;
+use crate::pipeline::scope::{Prefixes, Scope};
 use crate::snapshot::{self, Contents, DbFile};
 use crate::switchover::fetch::{self, Origin};
 use crate::switchover::survey::must_be_one;
+use crate::watch::{self, Primary};
 
 /// What to begin with, and where to write it.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub from: From,
+    pub source: SourceKind,
     pub stream: String,
     /// The file to write.
     pub output: PathBuf,
@@ -82,7 +84,10 @@ impl Options {
             From::Primary(primary) => {
                 must_be_one(primary, None).await?;
                 let file = file::unnamed(&self.output)?;
-                let origin = Box::pin(fetch::fetch(primary, &file, None)).await?;
+                let origin = match self.source {
+                    SourceKind::Raft => Box::pin(fetch::fetch(primary, &file, None)).await?,
+                    SourceKind::Watch => Box::pin(self.copy(primary, &file)).await?,
+                };
                 let source = DbFile::of(file);
                 let source = source.map_err(|error| file::failed(&self.output, &error))?;
                 (source, origin)
@@ -97,6 +102,28 @@ impl Options {
         tokio::task::block_in_place(|| self.write(&source, &origin))
     }
 
+    async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<Origin, Fatal> {
+        let primary = Primary::meet(client, &Scope::all()).await?;
+        if let Some(why) = primary
+            .copy(file, file::folder(&self.output))
+            .await?
+            .no_snapshot
+        {
+            tracing::warn!(
+                "the keys were read in pages, so the file has no users and no history: {why}"
+            );
+        }
+        Ok(Origin::of(primary.id))
+    }
+
+    /// A watch uses the endpoints that it was given: a managed service may advertise others.
+    fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
+        match (&self.from, self.source) {
+            (From::Primary(client), SourceKind::Watch) => client.endpoints.clone(),
+            _ => advertised,
+        }
+    }
+
     fn write(&self, source: &DbFile, origin: &Origin) -> Result<Report, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
             let causes = with_causes(&error);
@@ -104,8 +131,14 @@ impl Options {
             Fatal::new(Exit::Failed, message)
         };
         snapshot::check_hash(source).map_err(unreadable)?;
-        let contents = snapshot::read(source).map_err(unreadable)?;
-        let term = origin.term_of(&contents.raft)?;
+        let mut contents = snapshot::read(source).map_err(unreadable)?;
+        let (kind, term) = match self.source {
+            SourceKind::Raft => (Source::Raft, origin.term_of(&contents.raft)?),
+            SourceKind::Watch => {
+                contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
+                (Source::Watch, Term(0))
+            }
+        };
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
         let (mut own, place) = ledger::whole(&self.stream, &state);
         let (voters, learners) = origin.conf_state(&contents);
@@ -123,6 +156,7 @@ impl Options {
             time: now.map_or(0, |since| since.as_secs()),
             frozen: state.alarms().frozen_by(),
             aligned: true,
+            source: kind,
             ..beginning
         };
         let users = state.auth().users().len();
@@ -143,7 +177,8 @@ impl Options {
             leases: contents.leases.len(),
             users,
             primary_peer_urls: voters().flat_map(|one| one.peer_urls.clone()).collect(),
-            primary_endpoints: voters().flat_map(|one| one.client_urls.clone()).collect(),
+            primary_endpoints: self
+                .endpoints(voters().flat_map(|one| one.client_urls.clone()).collect()),
         })
     }
 }

@@ -1,0 +1,111 @@
+//! Checks a primary that is to be watched, and recognises one that must be. Changes nothing. IO.
+
+use super::primary::Primary;
+use super::report::{Check, Report};
+use super::{host, standby};
+use crate::client::Cluster;
+use crate::config::{Client, Config};
+use crate::etcd::member::Member;
+use crate::exit::Fatal;
+use crate::watch::{self, NOT_ROOT};
+
+/// All checks for a watch; `show` hears each at once.
+pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
+    let mut report = Report::new(show);
+    if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
+        report.error("primary", fatal, None);
+    }
+    report.into_checks()
+}
+
+async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Result<(), Fatal> {
+    let watched = watch::Primary::meet(client, &config.replica.scope).await?;
+    crate::switchover::must_be_one(client, None).await?;
+    let (cluster, revision) = (&watched.cluster, watched.try_watch().await?);
+    report.ok(
+        "primary",
+        format!(
+            "{} can be watched, and is at revision {revision}",
+            watched.id
+        ),
+    );
+    match watched.limits() {
+        Some(limits) => report.warning("keys", limits, None),
+        None => report.ok("keys", "all can be read"),
+    }
+    match cluster.must_be_root().await {
+        Ok(()) => report.ok("users", "can be read"),
+        Err(fatal) if fatal.message.contains("permission denied") => {
+            report.warning("users", NOT_ROOT, None)
+        }
+        Err(fatal) => return Err(fatal),
+    }
+    // A managed service may hide both, and a watch needs neither.
+    let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
+    let sizes = sizes.inspect_err(|fatal| report.warning("limits", fatal, None));
+    let (used_bytes, members) = sizes
+        .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
+        .unwrap_or_default();
+    for learner in members
+        .iter()
+        .filter(|member| member.is_learner && member.name.is_empty())
+    {
+        let primary = config.primary_options();
+        let remedy = format!(
+            "if it was this stream's, `etcd-syncer detach {primary} --member={}` removes it",
+            learner.id
+        );
+        report.warning(
+            "learner",
+            "the primary has one, and a watch needs none",
+            Some(remedy),
+        );
+    }
+    host::check(config, used_bytes, report);
+    let primary = Primary {
+        cluster: watched.id,
+        members,
+        us: None,
+        voters: Vec::new(),
+    };
+    Box::pin(standby::check(config, &primary, used_bytes, report)).await;
+    Ok(())
+}
+
+/// Refuses a learner for the embedded etcd of k3s and RKE2. A copy of one has its keys, too, but
+/// other names of members.
+///
+/// # Source
+/// k3s `pkg/etcd/etcd.go`: `AddressKey`, `setName`, `manageLearners`.
+pub(super) async fn check_distribution(
+    cluster: &Cluster,
+    members: &[Member],
+    report: &mut Report<'_>,
+) {
+    let is_named_so = |member: &Member| {
+        let suffix = member
+            .name
+            .rsplit_once('-')
+            .map_or("", |(_, suffix)| suffix);
+        suffix.len() == 8 && suffix.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    for name in ["k3s", "rke2"] {
+        let found = format!(
+            "the primary has the keys of {name}, whose embedded etcd makes a voter of every learner"
+        );
+        let remedy = Some("use --source watch, which needs no learner".to_owned());
+        match cluster
+            .read(format!("{name}/apiaddresses").as_bytes())
+            .await
+        {
+            Ok(None) => {}
+            Ok(Some(_)) if members.iter().any(is_named_so) => {
+                report.error("learner", found, remedy)
+            }
+            Ok(Some(_)) => report.warning("learner", found, remedy),
+            Err(failure) => {
+                return report.error("client URLs", cluster.fatal("read", &failure), None);
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! One watch of a range, on the endpoint in use.
+
+use bytes::Bytes;
+use etcd_client::proto::{PbKeyValue, PbWatchResponse};
+use etcd_client::{EventType, WatchOptions, WatchStream};
+
+use super::{ANSWER_BYTES_MAX, Cluster, Failure};
+use crate::etcd::ids::Revision;
+use crate::etcd::pb::storagepb::KeyValue;
+use crate::etcd::range::KeyRange;
+
+/// Dropping it ends the watch.
+pub struct Watch(WatchStream);
+
+pub enum Watched {
+    /// Whole revisions, in order. A deletion has version 0.
+    Events(Vec<KeyValue>),
+    /// The answer to [`Watch::request_progress`].
+    Progress(Revision),
+    /// The member has compacted revisions that the watch had not delivered.
+    Compacted(Revision),
+}
+
+impl Cluster {
+    /// Watches from a revision on, or from now on. Also returns the member's revision then.
+    pub async fn watch(
+        &self,
+        range: &KeyRange,
+        from: Option<Revision>,
+    ) -> Result<(Watch, Revision), Failure> {
+        let opening = self.call(|to| async move {
+            let options = WatchOptions::new()
+                .with_range(range.request_end())
+                .with_start_revision(from.unwrap_or_default().0);
+            let mut client = to
+                .client
+                .watch_client()
+                .max_decoding_message_size(ANSWER_BYTES_MAX);
+            let mut stream = client.watch(range.start().clone(), Some(options)).await?;
+            let created = stream.message().await?;
+            Ok((stream, created))
+        });
+        let (stream, created) = Box::pin(opening).await?;
+        let created = unless_ended(created.map(|created| created.0))?;
+        Ok((Watch(stream), revision(&created)))
+    }
+}
+
+impl Watch {
+    /// Has no deadline. Cancel safe.
+    pub async fn receive(&mut self) -> Result<Watched, Failure> {
+        let response = self
+            .0
+            .message()
+            .await
+            .map_err(|error| Failure::of(&error))?;
+        let response = unless_ended(response.map(|response| response.0))?;
+        if response.compact_revision > 0 {
+            return Ok(Watched::Compacted(Revision(response.compact_revision)));
+        }
+        if response.events.is_empty() {
+            return Ok(Watched::Progress(revision(&response)));
+        }
+        let events = response.events.into_iter().map(|event| {
+            let kind = EventType::try_from(event.r#type).ok()?;
+            event
+                .kv
+                .filter(|kv| (kind == EventType::Delete) == (kv.version == 0))
+                .map(record)
+        });
+        let events = events.collect::<Option<_>>().map(Watched::Events);
+        events.ok_or_else(|| {
+            Failure::Unknown("an event that is neither a put nor a deletion".to_owned())
+        })
+    }
+
+    pub async fn request_progress(&mut self) -> Result<(), Failure> {
+        self.0
+            .request_progress()
+            .await
+            .map_err(|error| Failure::of(&error))
+    }
+}
+
+/// A key as the database stores it.
+#[must_use]
+pub fn record(kv: PbKeyValue) -> KeyValue {
+    KeyValue {
+        key: Bytes::from(kv.key),
+        create_revision: kv.create_revision,
+        mod_revision: kv.mod_revision,
+        version: kv.version,
+        value: Bytes::from(kv.value),
+        lease: kv.lease,
+    }
+}
+
+fn revision(response: &PbWatchResponse) -> Revision {
+    Revision(response.header.as_ref().map_or(0, |header| header.revision))
+}
+
+fn unless_ended(response: Option<PbWatchResponse>) -> Result<PbWatchResponse, Failure> {
+    match response {
+        Some(response) if !response.canceled || response.compact_revision > 0 => Ok(response),
+        Some(response) => Err(Failure::Unknown(format!(
+            "the member cancelled the watch: {}",
+            response.cancel_reason
+        ))),
+        None => Err(Failure::Unknown("the member closed the watch".to_owned())),
+    }
+}

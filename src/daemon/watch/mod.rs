@@ -1,0 +1,247 @@
+//! One turn of the watch source: follow, and compare where a watch cannot catch up. IO.
+
+mod signals;
+mod view;
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::sleep;
+
+use super::claim::Claimed;
+use super::data_dir::copy_file;
+use super::turn::Turn;
+use crate::config::{Client, OnNewHistory, Watching};
+use crate::etcd::backoff::Backoff;
+use crate::exit::{Exit, Fatal, Halt};
+use crate::ledger::checkpoint::{self, Source};
+use crate::pipeline::resolve::Rules;
+use crate::pipeline::{self, Judge};
+use crate::replica::standby::Etcd;
+use crate::replica::{End, Input, Replica, Revisions, state_file};
+use crate::status::Phase;
+use crate::watch::{Follower, Interruption, Mirror, Primary, Reader, Users, adopt, target};
+
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
+/// Comparisons that follow each other closely are spaced out, up to this.
+const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+
+enum Ending {
+    Stopped,
+    Halted(Halt),
+    NewHistory(String),
+}
+
+struct Stream<'a> {
+    turn: &'a Turn,
+    primary: Primary,
+    options: Watching,
+    hurry: Arc<Notify>,
+}
+
+pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> Result<Exit, Fatal> {
+    loop {
+        let Some(mut primary) = turn.unless_stopped(Box::pin(meet(&turn, &client))).await else {
+            return Ok(Exit::Ok);
+        };
+        primary.held_bytes_max = turn.config.receive_bytes_max;
+        if !primary.sees_all_keys() {
+            turn.config.replica.revisions = Revisions::Any;
+        }
+        let stream = Stream {
+            turn: &turn,
+            primary,
+            options,
+            hurry: Arc::default(),
+        };
+        let Some(mut replica) = turn.claim(|| stream.claim()).await? else {
+            return Ok(Exit::Ok);
+        };
+        let was_raft =
+            replica.checkpoint().source == Source::Raft && replica.checkpoint().index.0 > 0;
+        let ending = tokio::select! {
+            ending = Box::pin(stream.replicate(&mut replica)) => ending,
+            never = Box::pin(stream.show()) => match never {},
+            never = Box::pin(stream.answer_commands(was_raft)) => match never {},
+            never = Box::pin(turn.answer_promotions()) => match never {},
+        };
+        if let Some(path) = &turn.config.dump_state {
+            state_file::write(path, replica.state())?;
+        }
+        let halt = match &ending {
+            Ending::Stopped => return Ok(Exit::Ok),
+            Ending::Halted(halt) => halt.clone(),
+            Ending::NewHistory(why) => Halt::new(Exit::Halted, why),
+        };
+        if let Some(halt) = turn.superseded(&mut replica, &halt).await {
+            return Ok(turn.halted(halt).await);
+        }
+        if let Ending::NewHistory(why) = ending {
+            if turn.config.on_new_history == OnNewHistory::Copy {
+                turn.copy_from_now_on(&why).await?;
+                turn.board.clear();
+                continue;
+            }
+            if !replica.checkpoint().is_disowned() {
+                turn.disown().await;
+            }
+        }
+        return Ok(turn.halted(halt).await);
+    }
+}
+
+/// Waits until the primary answers and lets us read.
+async fn meet(turn: &Turn, client: &Client) -> Primary {
+    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+    turn.board
+        .phase
+        .send_replace(Phase::Joining("asking the primary".to_owned()));
+    loop {
+        let why = match Primary::meet(client, &turn.config.replica.scope).await {
+            Ok(primary) => return primary,
+            Err(why) => why,
+        };
+        let phase = Phase::Joining(why.to_string());
+        if turn.board.phase.send_replace(phase.clone()) != phase {
+            tracing::warn!("{why}");
+        }
+        sleep(backoff.next_wait()).await;
+    }
+}
+
+impl Stream<'_> {
+    async fn claim(&self) -> Claimed {
+        match self.turn.search(self.primary.id, Rules::newest()).await? {
+            Some(found) => Box::pin(self.turn.take(found)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn replicate(&self, replica: &mut Replica<Etcd>) -> Ending {
+        let checkpoint = replica.checkpoint_mut();
+        if checkpoint.is_disowned() && !checkpoint.is_by_content() {
+            return Ending::NewHistory(
+                Interruption::NewHistory("an earlier process found that out".to_owned())
+                    .to_string(),
+            );
+        }
+        adopt(checkpoint);
+        let Break(ending) = Box::pin(self.follow_and_compare(replica)).await;
+        ending
+    }
+
+    async fn follow_and_compare(
+        &self,
+        replica: &mut Replica<Etcd>,
+    ) -> ControlFlow<Ending, std::convert::Infallible> {
+        let mut users = Users::new(self.turn.config.data_dir.clone());
+        let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
+        loop {
+            let began = Instant::now();
+            let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
+                true => Box::pin(self.follow(replica, reader, &mut users)).await?,
+                false => "a comparison was asked for, or not finished".to_owned(),
+            };
+            if began.elapsed() > COMPARE_WAIT_MAX {
+                backoff.reset();
+            }
+            tracing::warn!(
+                reason = why,
+                "comparing the standby with a copy of the primary"
+            );
+            self.primary.progress.send_modify(|progress| {
+                progress.comparisons += 1;
+                progress.verified = None;
+            });
+            let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));
+            reader = Some(
+                self.turn
+                    .unless_stopped(comparing)
+                    .await
+                    .unwrap_or(Break(Ending::Stopped))?,
+            );
+        }
+    }
+
+    /// Goes on with the reason for a comparison.
+    async fn follow(
+        &self,
+        replica: &mut Replica<Etcd>,
+        reader: Option<Reader>,
+        users: &mut Users,
+    ) -> ControlFlow<Ending, String> {
+        let mirror = Mirror::new(replica.state().clone(), replica.checkpoint().fingerprint);
+        let (updates, entries) = mpsc::unbounded_channel();
+        let follower = Follower::new(&self.primary, self.options, mirror, updates);
+        let (_judging, judge) = watch::channel(Ok(Judge::Rules(Rules::newest())));
+        let input = Input {
+            entries,
+            durable: watch::Sender::default(),
+            primary: self.turn.primary(),
+            judge,
+            hurry: Some(Arc::clone(&self.hurry)),
+        };
+        self.turn.board.phase.send_replace(Phase::Streaming);
+        let mut following = Box::pin(replica.follow(input, &self.turn.stop));
+        let (end, interruption) = tokio::select! {
+            end = &mut following => (end, None),
+            why = Box::pin(follower.run(reader, users)) => {
+                self.primary.progress.send_modify(|progress| progress.error = Some(why.to_string()));
+                (following.await, Some(why))
+            }
+        };
+        match (end, interruption) {
+            (End::Closed, Some(why @ Interruption::NewHistory(_))) => {
+                Break(Ending::NewHistory(why.to_string()))
+            }
+            (End::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
+                Break(Ending::Halted(Halt::new(Exit::ClusterMismatch, &why)))
+            }
+            (End::Closed, Some(why)) => Continue(why.to_string()),
+            (End::Pipeline(gap @ pipeline::Error::Gap { .. }), _) => Continue(gap.to_string()),
+            (end, _) => Break(end.halt().map_or(Ending::Stopped, Ending::Halted)),
+        }
+    }
+
+    /// Installs a copy of the primary. Goes on with the watch that has the revisions after it.
+    async fn compare(
+        &self,
+        replica: &mut Replica<Etcd>,
+        mut why: String,
+        mut wait: Duration,
+    ) -> ControlFlow<Ending, Reader> {
+        let (phase, folder) = (&self.turn.board.phase, &self.turn.config.data_dir);
+        let (index, mut backoff) = (
+            replica.checkpoint().index,
+            Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
+        );
+        let (_file, reader, target) = loop {
+            phase.send_replace(Phase::Installing(Some(format!(
+                "copying the primary: {why}"
+            ))));
+            sleep(wait).await;
+            let copying = async {
+                let file = copy_file(folder)?;
+                let copied = self.primary.copy(file.as_file(), folder).await?;
+                let target = target(file.path(), index)?;
+                Ok::<_, Interruption>((file, copied.reader, target))
+            };
+            match Box::pin(copying).await {
+                Ok(copied) => break copied,
+                Err(error) => why = error.to_string(),
+            }
+            tracing::warn!(reason = why, "cannot copy the primary, retrying");
+            self.primary.cluster.leave_endpoint();
+            wait = backoff.next_wait();
+        };
+        phase.send_replace(Phase::Installing(None));
+        match Box::pin(replica.install(target, Rules::newest())).await {
+            Ok(()) => Continue(reader),
+            Err(error) if error.is_new_history() => Break(Ending::NewHistory(error.to_string())),
+            Err(error) => Break(Ending::Halted(error.halt())),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Writes a database of live keys and leases that were read through the client API. Pure.
+//!
+//! It is compacted at its revision, and has no members, users or raft index.
+
+use std::collections::BTreeMap;
+use std::io::{self, Seek, Write};
+
+use prost::Message as _;
+
+use super::Contents;
+use super::bbolt::BboltWriter;
+use super::store::RecordKey;
+use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
+use crate::etcd::pb::storagepb;
+
+const EMPTY: [&str; 7] = [
+    "alarm",
+    "auth",
+    "authRoles",
+    "authUsers",
+    "cluster",
+    "members",
+    "members_removed",
+];
+
+/// `records`: encoded `KeyValue`s, ascending by the mod revision that comes with each.
+pub fn compose<W: Write + Seek>(
+    revision: Revision,
+    records: impl Iterator<Item = io::Result<(Revision, Vec<u8>)>>,
+    ttls: &BTreeMap<LeaseId, i64>,
+    out: W,
+) -> io::Result<W> {
+    let mut writer = BboltWriter::new(out)?;
+    let mut bucket = writer.bucket("key");
+    let mut last = (Revision(0), 0);
+    for record in records {
+        let (modified, record) = record?;
+        last = (modified, if last.0 == modified { last.1 + 1 } else { 0 });
+        bucket.put(&RecordKey::encode(modified, last.1), &record)?;
+    }
+    bucket.finish()?;
+    let mut leases: Vec<_> = ttls
+        .iter()
+        .map(|(id, &ttl)| storagepb::Lease { id: id.0, ttl })
+        .collect();
+    leases.sort_by_key(|lease| lease.id.to_be_bytes());
+    let mut bucket = writer.bucket("lease");
+    for lease in leases {
+        bucket.put(&lease.id.to_be_bytes(), &lease.encode_to_vec())?;
+    }
+    bucket.finish()?;
+    let mut bucket = writer.bucket("meta");
+    for name in ["finishedCompactRev", "scheduledCompactRev"] {
+        bucket.put(name.as_bytes(), &RecordKey::encode(revision, 0))?;
+    }
+    bucket.finish()?;
+    for name in EMPTY {
+        writer.bucket(name).finish()?;
+    }
+    writer.finish()
+}
+
+impl Contents {
+    /// True if [`compose`] wrote it: it says nothing of the primary's users then.
+    #[must_use]
+    pub fn is_composed(&self) -> bool {
+        self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()
+    }
+}

@@ -1,0 +1,190 @@
+//! The steps of the verbs that differ for a stream whose source is a watch. IO.
+//!
+//! A watch sees neither a question nor a freeze, as they make no revision. So a verb waits for a
+//! revision, and a switch-over itself reads the leases and users of the frozen primary.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::clusters::Clusters;
+use super::promote::take;
+use super::steps::Steps;
+use super::stream;
+use crate::client::aloud;
+use crate::etcd::ids::MemberId;
+use crate::etcd::plural::counted;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::resolve::{AuthState, Change, Rules};
+use crate::pipeline::scope::Scope;
+use crate::replica::lock::lease_of;
+use crate::replica::standby::{Etcd, Failure, Leases as _};
+use crate::replica::{self, Replica, Shown, Signal, Wanted};
+use crate::watch::leases::{self, UNKNOWN_TTL};
+use crate::watch::{Primary, Users, adopt, in_parts, next_update, target, users_change};
+
+const POLLED_WITHIN: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) async fn is_watched(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
+    // In this order: the signal is lowered after the checkpoint has changed.
+    Ok(Signal::Watching.is_raised(standby, stream).await?
+        || stream::checkpoint(standby, stream).await?.0.is_watched())
+}
+
+/// Has the running process poll the users, which it does only once it has checked the primary's
+/// history. Returns why it did not.
+pub(super) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Option<String>, Fatal> {
+    let began = Instant::now();
+    Signal::Poll.raise(standby, stream).await?;
+    while Signal::Poll.renew(standby, stream).await? {
+        if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lease_of(stream)).await? {
+            let why = "the standby does not follow: no syncer watches the primary. See `etcd-syncer status`";
+            return Ok(Some(why.to_owned()));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(None)
+}
+
+/// The primary's users from before a freeze, so that clients do not wait for a snapshot.
+pub(super) struct LastPoll {
+    primary: Primary,
+    users: Users,
+    auth: AuthState,
+}
+
+impl LastPoll {
+    /// None for a learner's stream.
+    pub(super) async fn prepare(
+        clusters: &Clusters,
+        standby: &mut Etcd,
+    ) -> Result<Option<Self>, Fatal> {
+        let is_watched = is_watched(standby, &clusters.stream).await?;
+        let Some(client) = clusters.primary.as_ref().filter(|_| is_watched) else {
+            return Ok(None);
+        };
+        let primary = Primary::meet(client, &Scope::all()).await?;
+        let known = Box::pin(replica::known(standby, &clusters.stream, Wanted::Leases)).await?;
+        let mut users = Users::new(std::env::temp_dir());
+        let reading = Box::pin(users.read(&primary, known.state.auth()));
+        let auth = aloud("reading the primary's users", reading).await;
+        let auth = auth.map_err(|failure| primary.cluster.fatal("read the users of", &failure))?;
+        Ok(Some(Self {
+            primary,
+            users,
+            auth,
+        }))
+    }
+
+    /// Takes a stream that holds the last revision, and adds leases, users and the freeze.
+    pub(super) async fn finish(
+        mut self,
+        clusters: &Clusters,
+        frozen: MemberId,
+        steps: &mut Steps<'_>,
+    ) -> Result<Replica<Etcd>, Fatal> {
+        let mut taken = Box::pin(take(clusters, clusters.standby().await?.0, steps)).await;
+        if taken
+            .as_ref()
+            .is_err_and(|error| error.exit == Exit::Fenced)
+        {
+            // The running process has written its own last poll meanwhile.
+            taken = Box::pin(take(clusters, clusters.standby().await?.0, steps)).await;
+        }
+        let mut replica = taken?;
+        self.check_count(&replica).await?;
+        let change = Box::pin(self.poll(&replica)).await;
+        let mut parts =
+            in_parts(change.map_err(|failure| self.primary.cluster.fatal("poll", &failure))?);
+        let (last, index) = (
+            parts.pop().unwrap_or_default(),
+            self.primary.cluster.index().await?,
+        );
+        adopt(replica.checkpoint_mut());
+        for (change, frozen) in parts
+            .into_iter()
+            .map(|part| (part, None))
+            .chain([(last, Some(frozen))])
+        {
+            let mut update = next_update(
+                replica.state().position(),
+                replica.checkpoint().fingerprint,
+                change,
+            );
+            // The standby's raft index is raised beyond the checkpoint's.
+            (update.position.index, update.frozen) = (update.position.index.max(index), frozen);
+            let applied = Box::pin(replica.apply(update)).await;
+            applied.map_err(|error| Fatal::new(error.exit(), error))?;
+        }
+        let warning = self
+            .users
+            .warning
+            .map(|warning| format!("; WARNING: {warning}"));
+        steps.done(format!(
+            "read leases and users of the frozen primary{}",
+            warning.unwrap_or_default()
+        ));
+        Ok(replica)
+    }
+
+    async fn check_count(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
+        let scope = Scope::new(replica.checkpoint().scope.clone())
+            .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let ranges: Vec<_> = scope.parts().map(|(part, _)| part.clone()).collect();
+        let ours = ranges
+            .iter()
+            .flat_map(|range| replica.state().keys_in(range))
+            .count();
+        let (head, cluster) = (self.primary.head().await?, &self.primary.cluster);
+        let theirs = cluster
+            .count(&ranges)
+            .await
+            .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
+        let held = replica.checkpoint().revision;
+        if (head, theirs) == (held, ours as u64) {
+            return Ok(());
+        }
+        let message = format!(
+            "the primary has {} at revision {head}, and the standby {ours} at {held}: they differ",
+            counted(theirs, "key")
+        );
+        Err(Fatal::new(Exit::Failed, message))
+    }
+
+    async fn poll(&mut self, replica: &Replica<Etcd>) -> Result<Change, Failure> {
+        let (state, cluster) = (replica.state(), &self.primary.cluster);
+        let asked = leases::to_poll(state, &cluster.leases().await?);
+        let mut change = leases::polled(state, cluster.granted_ttls(asked).await?);
+        self.users.hurry();
+        change.merge(&users_change(
+            state,
+            &self.users.read(&self.primary, &self.auth).await?,
+        ));
+        Ok(change)
+    }
+}
+
+/// Installs the snapshot of a surviving member. A watch needs no term, so 3.4 will do, too.
+pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), Fatal> {
+    let (standby, _) = clusters.standby().await?;
+    let mut replica = Box::pin(clusters.replica(standby, Shown::default())).await?;
+    let target = target(snapshot, replica.checkpoint().index)
+        .map_err(|error| Fatal::new(Exit::Failed, format!("cannot read the snapshot: {error}")))?;
+    let installed = Box::pin(replica.install(target, Rules::newest())).await;
+    installed.map_err(|error| Fatal::new(error.halt().exit, error))
+}
+
+/// The step about leases whose TTL the lost primary may not have told.
+pub(super) fn unknown_ttls(replica: &Replica<Etcd>) -> Option<String> {
+    let count = replica
+        .state()
+        .leases()
+        .filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL)
+        .count();
+    (count > 0 && replica.checkpoint().is_watched()).then(|| {
+        format!(
+            "a TTL of {UNKNOWN_TTL} s stands in for that of up to {}",
+            counted(count, "lease")
+        )
+    })
+}

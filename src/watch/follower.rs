@@ -1,0 +1,208 @@
+//! Keeps a watch open from the mirror's revision on, and sends its updates. IO.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::events::Revised;
+use super::leases::{self, Ttls};
+use super::{Interruption, Mirror, Primary, Reader, Users};
+use crate::config::Watching;
+use crate::etcd::backoff::Backoff;
+use crate::etcd::ids::Revision;
+use crate::pipeline::plan::Update;
+use crate::pipeline::resolve::Change;
+
+/// How long keys wait for the TTLs of their leases.
+const TTL_PATIENCE: Duration = Duration::from_secs(2);
+/// How long the events of the held revision may take to come again.
+const REPEAT_PATIENCE: Duration = Duration::from_secs(15);
+const FIRST_WAIT: Duration = Duration::from_millis(50);
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
+
+pub struct Follower<'a> {
+    pub(super) primary: &'a Primary,
+    pub(super) options: Watching,
+    mirror: Mutex<Mirror>,
+    updates: mpsc::UnboundedSender<Vec<Update>>,
+}
+
+impl<'a> Follower<'a> {
+    #[must_use]
+    pub fn new(
+        primary: &'a Primary,
+        options: Watching,
+        mirror: Mirror,
+        updates: mpsc::UnboundedSender<Vec<Update>>,
+    ) -> Self {
+        Self {
+            primary,
+            options,
+            mirror: Mutex::new(mirror),
+            updates,
+        }
+    }
+
+    /// Follows until a new watch cannot help. `reader`: the watch that was open during a copy.
+    pub async fn run(self, reader: Option<Reader>, users: &mut Users) -> Interruption {
+        tokio::select! {
+            end = Box::pin(self.watch(reader)) => end,
+            end = Box::pin(self.poll(users)) => end,
+        }
+    }
+
+    pub(super) fn mirror(&self) -> MutexGuard<'_, Mirror> {
+        // One task holds it, and a panic ends that task.
+        self.mirror.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn send(&self, updates: impl FnOnce(&mut Mirror) -> Vec<Update>) {
+        // The replica says itself why it has ended.
+        let _ended = self.updates.send(updates(&mut self.mirror()));
+    }
+
+    async fn watch(&self, mut reader: Option<Reader>) -> Interruption {
+        let (progress, mut backoff) = (
+            &self.primary.progress,
+            Backoff::new(FIRST_WAIT, LONGEST_WAIT),
+        );
+        let mut last_gap = None;
+        loop {
+            let Err(end) = Box::pin(self.session(reader.take())).await;
+            let is_gap = matches!(end, Interruption::Gap { .. });
+            if progress.borrow().verified.is_some() {
+                backoff.reset();
+            }
+            if is_gap || progress.borrow().error.is_none() {
+                tracing::warn!(reason = %end, "the watch has ended");
+            }
+            progress.send_modify(|progress| {
+                progress.interruptions += u64::from(progress.error.is_none());
+                progress.gaps += u64::from(is_gap);
+                (progress.verified, progress.error) = (None, Some(end.to_string()));
+            });
+            match end {
+                Interruption::Full => {
+                    let half = self.primary.held_bytes_max / 2;
+                    // The sender is ours, so this ends with room.
+                    drop(
+                        progress
+                            .subscribe()
+                            .wait_for(|progress| progress.held_bytes <= half)
+                            .await,
+                    );
+                }
+                Interruption::Gap { last, .. } if last_gap.replace(last) == Some(last) => {
+                    return end;
+                }
+                Interruption::Gap { .. } | Interruption::Lost(_) | Interruption::Refused(_) => {
+                    self.primary.cluster.leave_endpoint();
+                    sleep(backoff.next_wait()).await;
+                }
+                Interruption::File(_)
+                | Interruption::Compare(_)
+                | Interruption::NewHistory(_)
+                | Interruption::OtherCluster { .. } => return end,
+            }
+        }
+    }
+
+    /// The life of one watch.
+    async fn session(&self, reader: Option<Reader>) -> Result<Infallible, Interruption> {
+        let (primary, held, asked) = (self.primary, self.mirror().revision(), Instant::now());
+        let head = primary.head().await?;
+        if head < held {
+            return Err(Interruption::NewHistory(format!(
+                "it is at revision {head}, and the standby holds {held}"
+            )));
+        }
+        primary
+            .progress
+            .send_modify(|progress| progress.note_head(head, asked));
+        let mut reader = match reader.filter(|reader| reader.start <= held) {
+            Some(reader) => reader,
+            None => self.resume(held, head).await?,
+        };
+        primary
+            .progress
+            .send_modify(|progress| progress.error = None);
+        tracing::info!(revision = %held, endpoint = primary.cluster.endpoint(), "watching the primary");
+        // Releases before 3.4.36 and 3.5.18 lose deletions to a compaction while a watch catches up.
+        while self.mirror().revision() < head || !self.count(primary).await? {
+            self.accept(reader.take().await?).await;
+        }
+        primary
+            .progress
+            .send_modify(|progress| progress.verified = Some(head));
+        if self.mirror().state.position().index.0 == 0 {
+            // The stream of an empty primary has begun, too.
+            self.send(|mirror| vec![mirror.update(Change::default())]);
+        }
+        loop {
+            self.accept(reader.take().await?).await;
+        }
+    }
+
+    /// Opens a watch at the held revision, and checks the events that come again.
+    async fn resume(&self, held: Revision, head: Revision) -> Result<Reader, Interruption> {
+        let (primary, behind) = (self.primary, head.0 - held.0);
+        if behind.unsigned_abs() > self.options.catch_up_max as u64 {
+            return Err(Interruption::Compare(format!(
+                "the standby is {behind} revisions behind, more than --watch-catch-up-max"
+            )));
+        }
+        // A compaction at a revision drops its deletions, and a prefix may have no event there.
+        let previous = Revision(held.0 - 1);
+        if !primary.sees_all_keys() || !primary.keeps(previous).await? {
+            Box::pin(self.audit_all(primary)).await?;
+            return Reader::open(primary, Some(held)).await;
+        }
+        let mut reader = Reader::open(primary, Some(held)).await?;
+        let revisions = timeout(REPEAT_PATIENCE, reader.take())
+            .await
+            .unwrap_or(Ok(Vec::new()))?;
+        let repeated = revisions.first().filter(|first| first.revision == held);
+        let is_same = repeated.map(|repeated| self.mirror().recognises(repeated));
+        if is_same == Some(true) {
+            self.accept(revisions).await;
+            return Ok(reader);
+        }
+        Err(match is_same.is_some() && primary.keeps(previous).await? {
+            true => Interruption::NewHistory(format!("its revision {held} has other events")),
+            false => Interruption::Compare(format!(
+                "the primary no longer has the events of revision {held}"
+            )),
+        })
+    }
+
+    async fn accept(&self, mut revisions: Vec<Revised>) {
+        let held = self.mirror().revision();
+        revisions.retain(|revised| revised.revision > held);
+        let ttls = self.ttls(&revisions).await;
+        let sees_all_keys = self.primary.sees_all_keys();
+        self.send(|mirror| {
+            revisions
+                .iter()
+                .map(|revised| mirror.advance(revised, &ttls, sees_all_keys))
+                .collect()
+        });
+    }
+
+    /// Without an answer the keys go on: they may be the last ones of a lost primary.
+    async fn ttls(&self, revisions: &[Revised]) -> Ttls {
+        let leases = leases::in_doubt(&self.mirror().state, revisions);
+        if leases.is_empty() {
+            return Ttls::new();
+        }
+        match timeout(TTL_PATIENCE, self.primary.cluster.granted_ttls(leases)).await {
+            Ok(Ok(ttls)) => ttls,
+            Ok(Err(_)) | Err(_) => {
+                tracing::debug!("no TTLs from the primary: the next poll asks again");
+                Ttls::new()
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Asks the primary for the things that no event shows, and audits the mirror's keys. IO.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_client::GetOptions;
+use tokio::time::sleep;
+
+use super::{
+    Follower, Interruption, NOT_ROOT, Poll, Primary, Progress, Users, in_parts, leases,
+    users_change,
+};
+use crate::client::Failure;
+use crate::etcd::range::KeyRange;
+use crate::pipeline::resolve::{Change, PrimaryState};
+
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// An audit makes a member read all values, so it is rare and slow.
+const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
+const AUDIT_PAGE_KEYS: usize = 1_000;
+const AUDIT_PAUSE: Duration = Duration::from_millis(250);
+
+/// A warning, if a part could not be had.
+type Polled = Result<Option<String>, Interruption>;
+
+impl Follower<'_> {
+    /// Returns when the mirror is found to differ from the primary.
+    pub(super) async fn poll(&self, users: &mut Users) -> Interruption {
+        let Err(end) = tokio::select! {
+            end = Box::pin(self.keep_leases()) => end,
+            end = Box::pin(self.keep_users(users)) => end,
+            end = Box::pin(self.keep_keys()) => end,
+        };
+        end
+    }
+
+    async fn keep_leases(&self) -> Result<Infallible, Interruption> {
+        let primary = self.primary.beside();
+        loop {
+            let polled = self.poll_leases(&primary).await;
+            sleep(self.note(&primary, polled, |progress| &mut progress.leases)?).await;
+        }
+    }
+
+    async fn keep_users(&self, users: &mut Users) -> Result<Infallible, Interruption> {
+        let primary = self.primary.beside();
+        let is_asked = || primary.progress.borrow().is_poll_asked;
+        loop {
+            let was_asked = is_asked();
+            let polled = Box::pin(self.poll_users(&primary, users)).await;
+            if was_asked && polled.is_ok() {
+                primary
+                    .progress
+                    .send_modify(|progress| progress.is_poll_asked = false);
+            }
+            let (has_failed, since) = (polled.is_err(), Instant::now());
+            let pause = self
+                .note(&primary, polled, |progress| &mut progress.users)?
+                .max(users.pause);
+            while since.elapsed() < pause && (has_failed || !is_asked()) {
+                sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    async fn keep_keys(&self) -> Result<Infallible, Interruption> {
+        let primary = self.primary.beside();
+        let (mut rest, mut began) = (Some(primary.range.clone()), Instant::now());
+        loop {
+            let polled = self.poll_keys(&primary).await;
+            let next =
+                Instant::now() + self.note(&primary, polled, |progress| &mut progress.keys)?;
+            if rest.is_none() && began.elapsed() > AUDIT_EVERY {
+                (rest, began) = (Some(primary.range.clone()), Instant::now());
+            }
+            while let Some(range) = rest.clone().filter(|_| Instant::now() < next) {
+                match self.audit(&primary, &range).await {
+                    Ok(after) => rest = after,
+                    Err(error) => {
+                        sleep(self.note(&primary, Err(error), |progress| &mut progress.keys)?).await
+                    }
+                }
+                sleep(AUDIT_PAUSE).await;
+            }
+            tokio::time::sleep_until(next.into()).await;
+        }
+    }
+
+    /// Shows the outcome of a poll; the pause until the next one.
+    fn note(
+        &self,
+        primary: &Primary,
+        polled: Polled,
+        place: fn(&mut Progress) -> &mut Poll,
+    ) -> Result<Duration, Interruption> {
+        let (poll, pause) = match polled {
+            Ok(warning) => (Poll::Done(warning), self.options.poll_every),
+            Err(end @ Interruption::Compare(_)) => return Err(end),
+            Err(error) => {
+                primary.cluster.leave_endpoint();
+                (Poll::Failed(error.to_string()), RETRY_EVERY)
+            }
+        };
+        primary.progress.send_modify(|progress| {
+            if let Poll::Done(Some(warning)) = &poll
+                && !matches!(place(progress), Poll::Done(Some(_)))
+            {
+                tracing::warn!("{warning}");
+            }
+            *place(progress) = poll;
+        });
+        Ok(pause)
+    }
+
+    /// Waits for a watch that has checked the primary's history: the users of a restored primary
+    /// must not reach the standby.
+    async fn verified(&self) {
+        while self.primary.progress.borrow().verified.is_none() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn send_polled(&self, change: impl FnOnce(&PrimaryState) -> Change) {
+        self.verified().await;
+        self.send(|mirror| {
+            let parts = in_parts(change(&mirror.state)).into_iter();
+            parts
+                .filter(|part| !part.is_empty())
+                .map(|part| mirror.update(part))
+                .collect()
+        });
+    }
+
+    async fn poll_leases(&self, primary: &Primary) -> Polled {
+        self.verified().await;
+        primary.head().await?;
+        let (listed, warning) = match primary.cluster.leases().await {
+Err(Failure::Refused(_)) => (Vec::new(), Some("leases without keys are not replicated: the primary does not list them for --primary-user".to_owned())),
+listed => (listed?, None),
+};
+        let asked = leases::to_poll(&self.mirror().state, &listed);
+        let ttls = primary.cluster.granted_ttls(asked).await?;
+        self.send_polled(|state| leases::polled(state, ttls)).await;
+        Ok(warning)
+    }
+
+    async fn poll_users(&self, primary: &Primary, users: &mut Users) -> Polled {
+        self.verified().await;
+        primary.head().await?;
+        let known = self.mirror().state.auth().clone();
+        let new = match users.read(primary, &known).await {
+            Err(failure) if failure.is_denied() => return Ok(Some(NOT_ROOT.to_owned())),
+            new => new?,
+        };
+        self.send_polled(|state| users_change(state, &new)).await;
+        Ok(users.warning.clone())
+    }
+
+    /// Counts the keys, and finds compactions.
+    async fn poll_keys(&self, primary: &Primary) -> Polled {
+        self.verified().await;
+        primary.head().await?;
+        self.count(primary).await?;
+        let at = self.mirror().state.position();
+        let compacted = primary
+            .compact_revision(at.compact_revision, at.revision)
+            .await?;
+        if compacted > at.compact_revision {
+            self.send(|mirror| vec![mirror.compact(compacted)]);
+        }
+        Ok(None)
+    }
+
+    /// Compares the number of keys; false if the mirror's revision is compacted.
+    pub(super) async fn count(&self, primary: &Primary) -> Result<bool, Interruption> {
+        let (revision, ours) = {
+            let mirror = self.mirror();
+            (mirror.revision(), mirror.state.keys().len())
+        };
+        match primary.count_at(revision).await? {
+            Some(theirs) if theirs != ours => Err(Interruption::Compare(format!(
+                "the primary's count of keys at revision {revision} is {theirs}, and the ledger's {ours}"
+            ))),
+            theirs => Ok(theirs.is_some()),
+        }
+    }
+
+    /// Audits all keys at once, while the mirror stands still.
+    pub(super) async fn audit_all(&self, primary: &Primary) -> Result<(), Interruption> {
+        let mut rest = Some(primary.range.clone());
+        while let Some(range) = rest {
+            rest = self.audit(primary, &range).await?;
+            if rest.as_ref() == Some(&range) {
+                return Err(Interruption::Compare(format!(
+                    "the primary has compacted revision {}",
+                    self.mirror().revision()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares revisions and versions of the first keys of a range. Returns the rest, which is all
+    /// of it if the mirror's revision is compacted.
+    async fn audit(
+        &self,
+        primary: &Primary,
+        range: &KeyRange,
+    ) -> Result<Option<KeyRange>, Interruption> {
+        let (revision, ours) = {
+            let mirror = self.mirror();
+            let keys = mirror.state.keys_in(range).take(AUDIT_PAGE_KEYS);
+            let keys = keys.map(|(key, meta)| {
+                (
+                    Bytes::copy_from_slice(key),
+                    [meta.created.0, meta.modified.0, meta.version],
+                )
+            });
+            (mirror.revision(), keys.collect::<Vec<_>>())
+        };
+        let rest = ours
+            .get(AUDIT_PAGE_KEYS - 1)
+            .and_then(|(last, _)| range.after(last));
+        let page = rest.as_ref().and_then(|rest| range.without(rest).pop());
+        let options = GetOptions::new()
+            .with_keys_only()
+            .with_limit(AUDIT_PAGE_KEYS as i64 + 1);
+        let Some(theirs) = primary
+            .read_at(page.as_ref().unwrap_or(range), revision, options)
+            .await?
+        else {
+            return Ok(Some(range.clone()));
+        };
+        let theirs = theirs.kvs().iter().map(|kv| {
+            (
+                kv.key(),
+                [kv.create_revision(), kv.mod_revision(), kv.version()],
+            )
+        });
+        match theirs.eq(ours.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
+            true => Ok(rest),
+            false => Err(Interruption::Compare(format!(
+                "the primary's keys at revision {revision} differ from the ledger"
+            ))),
+        }
+    }
+}

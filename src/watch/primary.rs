@@ -1,0 +1,182 @@
+//! The watched cluster, and the reads that go with a watch. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::{GetOptions, GetResponse};
+use tokio::sync::watch;
+
+use super::{Interruption, Progress};
+use crate::client::{Cluster, Failure, Role};
+use crate::config::Client;
+use crate::etcd::ids::{ClusterId, Revision};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::scope::Scope;
+
+/// Clones share one connection.
+#[derive(Clone)]
+pub struct Primary {
+    pub id: ClusterId,
+    pub cluster: Arc<Cluster>,
+    pub progress: watch::Sender<Progress>,
+    /// The watch is closed when this much is received and not yet written.
+    pub held_bytes_max: usize,
+    pub(super) client: Client,
+    /// All keys, or the least range around the scope for a user who may not read all.
+    pub(super) range: KeyRange,
+}
+
+impl Primary {
+    /// Tries each endpoint once, and finds out which keys our user may read.
+    pub async fn meet(client: &Client, scope: &Scope) -> Result<Self, Interruption> {
+        let cluster = client.cluster(Role::PRIMARY, Duration::ZERO);
+        let mut found = readable(&cluster, scope).await;
+        for _ in 1..client.endpoints.len() {
+            if found
+                .as_ref()
+                .is_err_and(Failure::suggests_another_endpoint)
+            {
+                cluster.leave_endpoint();
+                found = readable(&cluster, scope).await;
+            }
+        }
+        let range = found.map_err(|failure| match failure.is_denied() {
+            true => Interruption::Refused(format!(
+                "user {:?} may not read all keys in scope ({}): give one of its roles the right to \
+                 read all keys, or name one prefix that it may read with --include-prefix",
+                client.user,
+                scope.prefixes()
+            )),
+            false => failure.into(),
+        })?;
+        Ok(Self {
+            id: cluster.about_by(range.start()).await?.cluster,
+            cluster: Arc::new(cluster),
+            progress: watch::Sender::default(),
+            held_bytes_max: 256 << 20,
+            client: client.clone(),
+            range,
+        })
+    }
+
+    /// With a connection of its own: over TLS, large reads starve a watch (etcd issue 15402).
+    #[must_use]
+    pub(super) fn beside(&self) -> Self {
+        Self {
+            cluster: Arc::new(self.connect()),
+            ..self.clone()
+        }
+    }
+
+    /// A new connection, which begins at the endpoint in use.
+    pub(super) fn connect(&self) -> Cluster {
+        let mut client = self.client.clone();
+        client
+            .endpoints
+            .sort_by_key(|endpoint| endpoint != self.cluster.endpoint());
+        client.cluster(Role::PRIMARY, Duration::ZERO)
+    }
+
+    #[must_use]
+    pub fn sees_all_keys(&self) -> bool {
+        self.range == all_keys()
+    }
+
+    /// The guarantees that are missing for want of the right to read all keys.
+    #[must_use]
+    pub fn limits(&self) -> Option<&'static str> {
+        (!self.sees_all_keys()).then_some(
+            "only the scope is watched, so the standby has revisions of its own, and a lost event \
+             shows only in a later audit: let --primary-user read all keys",
+        )
+    }
+
+    /// The revision by a linearizable read, so the member in use has it, too.
+    pub async fn head(&self) -> Result<Revision, Interruption> {
+        let about = self.cluster.about_by(self.range.start()).await?;
+        if about.cluster != self.id {
+            return Err(Interruption::OtherCluster {
+                found: about.cluster,
+                expected: self.id,
+            });
+        }
+        Ok(Revision(about.revision))
+    }
+
+    /// Opens a watch and closes it; the revision then.
+    pub async fn try_watch(&self) -> Result<Revision, Interruption> {
+        Ok(self.cluster.watch(&self.range, None).await?.1)
+    }
+
+    /// None if the revision is compacted.
+    pub(super) async fn read_at(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        options: GetOptions,
+    ) -> Result<Option<GetResponse>, Failure> {
+        let options = options
+            .with_range(range.request_end())
+            .with_revision(revision.0);
+        match self.cluster.get_large(range.start(), options).await {
+            Err(Failure::Already(_)) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
+    /// The number of watched keys; none if the revision is compacted.
+    pub async fn count_at(&self, revision: Revision) -> Result<Option<usize>, Failure> {
+        let answer = self
+            .read_at(&self.range, revision, GetOptions::new().with_count_only())
+            .await?;
+        Ok(answer.map(|answer| usize::try_from(answer.count()).unwrap_or_default()))
+    }
+
+    pub(super) async fn keeps(&self, revision: Revision) -> Result<bool, Failure> {
+        let (key, counted) = (
+            KeyRange::single(self.range.start()),
+            GetOptions::new().with_count_only(),
+        );
+        Ok(revision.0 > 0 && self.read_at(&key, revision, counted).await?.is_some())
+    }
+
+    /// The compact revision, as far as it lies between the two. No request names it but a watch
+    /// from the past, which makes the member read its whole history if nothing is compacted.
+    pub(super) async fn compact_revision(
+        &self,
+        known: Revision,
+        held: Revision,
+    ) -> Result<Revision, Failure> {
+        let (mut gone, mut kept) = (known.0.max(1), held.0);
+        if self.keeps(Revision(gone)).await? {
+            return Ok(known);
+        }
+        while kept - gone > 1 {
+            let middle = gone.midpoint(kept);
+            if self.keeps(Revision(middle)).await? {
+                kept = middle;
+            } else {
+                gone = middle;
+            }
+        }
+        Ok(Revision(kept))
+    }
+}
+
+fn all_keys() -> KeyRange {
+    KeyRange::from(Bytes::from_static(b"\0"))
+}
+
+async fn readable(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
+    let all = [all_keys()];
+    let denied = match cluster.count(&all).await {
+        Err(failure) if failure.is_denied() => failure,
+        counted => return counted.map(|_| all_keys()),
+    };
+    // Several watches would have no common order, and would tear revisions apart.
+    let parts = scope.parts().map(|(part, _)| part.clone());
+    let hull = parts.reduce(|hull, part| hull.hull(&part)).ok_or(denied)?;
+    cluster.count(std::slice::from_ref(&hull)).await?;
+    Ok(hull)
+}

@@ -1,0 +1,212 @@
+//! Reads one watch in a task that never waits for the standby, and closes it when it falls behind
+//! or stalls. IO.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use etcd_client::GetOptions;
+use futures_util::{StreamExt as _, stream};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Primary;
+use super::events::{Interruption, Revised, Sequence};
+use crate::client::{Failure, Watch, Watched};
+use crate::etcd::ids::Revision;
+use crate::etcd::version::Version;
+
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// A watch that owes a revision and sends nothing for so many reads is given up.
+const SILENT_READS_MAX: u32 = 15;
+/// A watch that is this much further behind than at its start is losing ground.
+const SLIPPED_MAX: i64 = 20_000;
+const TAKEN_MAX: usize = 1_000;
+
+/// An open watch. Dropping it closes the watch.
+pub struct Reader {
+    /// The revision after which it delivers everything.
+    pub(super) start: Revision,
+    revisions: mpsc::UnboundedReceiver<Revised>,
+    task: AbortOnDropHandle<Result<Infallible, Interruption>>,
+}
+
+impl Reader {
+    /// Watches from a revision on, which comes again, or from now on.
+    pub(super) async fn open(
+        primary: &Primary,
+        from: Option<Revision>,
+    ) -> Result<Self, Interruption> {
+        let is_dense = primary.sees_all_keys();
+        let trusts_progress = !is_dense && orders_progress(primary).await;
+        let (watch, now) = primary.cluster.watch(&primary.range, from).await?;
+        let start = from.unwrap_or(now);
+        let (sender, revisions) = mpsc::unbounded_channel();
+        let task = Task {
+            primary: primary.clone(),
+            sequence: Sequence {
+                last: start,
+                repeats: from.is_some(),
+                is_dense,
+            },
+            behind_max: now.0 - start.0 + SLIPPED_MAX,
+            trusts_progress,
+            sender,
+        };
+        let task = AbortOnDropHandle::new(tokio::spawn(Box::pin(task.run(watch))));
+        Ok(Self {
+            start,
+            revisions,
+            task,
+        })
+    }
+
+    pub(super) fn has_more(&self) -> bool {
+        !self.revisions.is_empty() || self.revisions.is_closed()
+    }
+
+    /// At least one revision; after the last one, why the watch has ended. Cancel safe. Not to be
+    /// called again after an error.
+    pub(super) async fn take(&mut self) -> Result<Vec<Revised>, Interruption> {
+        let mut revisions = Vec::new();
+        if self.revisions.recv_many(&mut revisions, TAKEN_MAX).await > 0 {
+            return Ok(revisions);
+        }
+        match (&mut self.task).await {
+            Ok(Err(interruption)) => Err(interruption),
+            Err(error) => Err(Interruption::Lost(error.to_string())),
+        }
+    }
+}
+
+/// Earlier releases answer a progress request ahead of their events.
+async fn orders_progress(primary: &Primary) -> bool {
+    let status = primary.cluster.status().await.ok();
+    let release = status.and_then(|status| Version::parse(status.version()));
+    release.is_some_and(|release| {
+        release >= Version::new(3, 5, 8) || (release.line() == (3, 4) && release.patch >= 25)
+    })
+}
+
+struct Task {
+    primary: Primary,
+    sequence: Sequence,
+    behind_max: i64,
+    trusts_progress: bool,
+    sender: mpsc::UnboundedSender<Revised>,
+}
+
+impl Task {
+    async fn run(mut self, mut watch: Watch) -> Result<Infallible, Interruption> {
+        let primary = &self.primary.clone();
+        let mut heads = pin!(stream::repeat(()).then(|()| async move {
+            tokio::time::sleep(ASK_EVERY).await;
+            (Instant::now(), primary.head().await)
+        }));
+        let mut silent_reads = 0;
+        loop {
+            tokio::select! {
+                watched = watch.receive() => {
+                    silent_reads = 0;
+                    self.accept(watched)?;
+                }
+                Some((asked, head)) = heads.next() => {
+                    let head = head?;
+                    primary.progress.send_modify(|progress| progress.note_head(head, asked));
+                    self.keep_up(&mut watch, head, silent_reads).await?;
+                    silent_reads = if head > self.sequence.last { silent_reads + 1 } else { 0 };
+                }
+            }
+        }
+    }
+
+    fn accept(&mut self, watched: Result<Watched, Failure>) -> Result<(), Interruption> {
+        let revisions = match watched {
+            Ok(Watched::Events(events)) => self.sequence.accept(events)?,
+            Ok(Watched::Progress(revision)) if self.trusts_progress => {
+                Vec::from_iter(self.sequence.skip_to(revision))
+            }
+            Ok(Watched::Progress(_)) => Vec::new(),
+            Ok(Watched::Compacted(revision)) => {
+                return Err(Interruption::Compare(format!(
+                    "the primary has compacted its history up to revision {revision}"
+                )));
+            }
+            Err(Failure::TooLarge(why)) => return Err(Interruption::Compare(why)),
+            Err(failure) => return Err(failure.into()),
+        };
+        self.deliver(revisions)
+    }
+
+    fn deliver(&self, revisions: Vec<Revised>) -> Result<(), Interruption> {
+        let now = Instant::now();
+        for revised in revisions {
+            let payload: usize = revised
+                .events
+                .iter()
+                .map(|event| event.key.len() + event.value.len())
+                .sum();
+            self.primary.progress.send_modify(|progress| {
+                progress.note_received(revised.revision, revised.bytes(), now);
+                progress.received_bytes += payload as u64;
+            });
+            // The task is aborted together with the receiver.
+            let _aborted = self.sender.send(revised);
+        }
+        match self.primary.progress.borrow().held_bytes > self.primary.held_bytes_max {
+            true => Err(Interruption::Full),
+            false => Ok(()),
+        }
+    }
+
+    /// Makes sure that the watch is on its way to the revision that a read has named.
+    async fn keep_up(
+        &mut self,
+        watch: &mut Watch,
+        head: Revision,
+        silent_reads: u32,
+    ) -> Result<(), Interruption> {
+        let behind = head.0 - self.sequence.last.0;
+        if behind <= 0 {
+            return Ok(());
+        }
+        if silent_reads >= SILENT_READS_MAX {
+            return Err(Interruption::Compare(format!(
+                "the watch does not deliver revision {head}"
+            )));
+        }
+        if self.sequence.is_dense {
+            return match behind > self.behind_max {
+                true => Err(Interruption::Compare(format!(
+                    "the watch has fallen {behind} revisions behind"
+                ))),
+                false => Ok(()),
+            };
+        }
+        if self.trusts_progress {
+            return Ok(watch.request_progress().await?);
+        }
+        if silent_reads > 0 && self.is_unchanged(head).await? {
+            let skipped = self.sequence.skip_to(head);
+            self.deliver(Vec::from_iter(skipped))?;
+        }
+        Ok(())
+    }
+
+    /// No key of the prefix is newer than the last event, and none is gone. The member reads them
+    /// all for this.
+    async fn is_unchanged(&self, head: Revision) -> Result<bool, Interruption> {
+        let (primary, last) = (&self.primary, self.sequence.last);
+        let newer = GetOptions::new()
+            .with_keys_only()
+            .with_limit(1)
+            .with_min_mod_revision(last.0 + 1);
+        let now = primary.read_at(&primary.range, head, newer).await?;
+        let Some((now, count)) = now.zip(primary.count_at(last).await?) else {
+            return Err(Interruption::Compare(format!(
+                "the primary has compacted revision {last}"
+            )));
+        };
+        Ok(now.kvs().is_empty() && usize::try_from(now.count()) == Ok(count))
+    }
+}

@@ -1,0 +1,177 @@
+//! Reads the primary's users and roles. IO.
+//!
+//! Each request about them is an entry of the primary's log, and password hashes are only in a
+//! snapshot. So lists are read only if the auth revision has moved or cannot be asked for, and
+//! snapshots are spaced by their size.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::Primary;
+use super::copy::save;
+use crate::client::{Cluster, Failure};
+use crate::exit::with_causes;
+use crate::pipeline::plan::auth::Store;
+use crate::pipeline::resolve::{
+    AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
+};
+use crate::replica::standby::{Auth as _, Etcd, read_users};
+use crate::snapshot::{self, bbolt::PageSource as _};
+
+pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
+    enable auth on the standby: give --primary-user role root";
+/// Matches no hash, so the standby reports the user as one who cannot log in.
+const UNREAD: Password = Password::Digest([0xff; 16]);
+const MINUTE: Duration = Duration::from_secs(60);
+
+pub struct Users {
+    folder: PathBuf,
+    /// When the last snapshot was tried, and the pause after it.
+    tried: Option<(Instant, Duration)>,
+    /// Why it failed.
+    failed: Option<String>,
+    /// Why passwords may be old.
+    pub warning: Option<String>,
+    /// The least pause until the next poll: a second for each entry that this one cost.
+    pub(super) pause: Duration,
+}
+
+impl Users {
+    /// Snapshots are kept in `folder` while they are read.
+    #[must_use]
+    pub fn new(folder: PathBuf) -> Self {
+        Self {
+            folder,
+            tried: None,
+            failed: None,
+            warning: None,
+            pause: Duration::ZERO,
+        }
+    }
+
+    /// The next change gets its snapshot at once.
+    pub fn hurry(&mut self) {
+        if let (Some((_, pause)), None) = (&mut self.tried, &self.failed) {
+            *pause = Duration::ZERO;
+        }
+    }
+
+    /// The users now. Until a snapshot is read, passwords and revision stay those of `known`.
+    pub async fn read(
+        &mut self,
+        primary: &Primary,
+        known: &AuthState,
+    ) -> Result<AuthState, Failure> {
+        let status = primary.cluster.auth_status().await?;
+        (self.warning, self.pause) = (None, Duration::ZERO);
+        if status == Some((known.is_enabled(), known.revision())) {
+            return Ok(known.clone());
+        }
+        // One connection, so that the snapshot is no older than the lists.
+        let mut member = Etcd::new(primary.connect());
+        let mut store = read_users(&mut member).await?;
+        store.enabled = match status {
+            Some((enabled, _)) => enabled,
+            None => member.is_auth_enabled().await?,
+        };
+        if status.is_none() {
+            self.pause = Duration::from_secs((store.users.len() + store.roles.len()) as u64)
+                .min(10 * MINUTE);
+        }
+        if store.users.is_empty() {
+            return Ok(listed(
+                store,
+                known,
+                status.map_or(known.revision(), |status| status.1),
+            ));
+        }
+        let listed = listed(store, known, known.revision());
+        let has_unread = listed.users().values().any(|user| user.password == UNREAD);
+        let has_changed = status.is_some() || has_unread || listed != *known;
+        if self.is_due(has_changed) {
+            match self.snapshot(member.cluster()).await {
+                Ok(auth) => return Ok(auth),
+                Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
+            }
+        }
+        let waits = has_changed.then_some("their hashes come with the next snapshot");
+        self.warning = self
+            .failed
+            .as_deref()
+            .or(waits)
+            .map(|why| format!("passwords may be old: {why}"));
+        Ok(listed)
+    }
+
+    /// Without an auth revision a new password shows nowhere, so snapshots are also taken blindly.
+    fn is_due(&self, has_changed: bool) -> bool {
+        self.tried.is_none_or(|(at, pause)| {
+            at.elapsed()
+                >= if has_changed {
+                    pause
+                } else {
+                    (24 * pause).max(10 * MINUTE)
+                }
+        })
+    }
+
+    async fn snapshot(&mut self, member: &Cluster) -> Result<AuthState, String> {
+        let file = tempfile::tempfile_in(&self.folder);
+        let file =
+            file.map_err(|error| format!("cannot write to {}: {error}", self.folder.display()))?;
+        let database = save(member, &file).await?;
+        // A second for each megabyte.
+        let pause = Duration::from_micros(database.size()).min(60 * MINUTE);
+        (self.tried, self.failed) = (Some((Instant::now(), pause)), None);
+        snapshot::auth(database).map_err(|error| with_causes(&error))
+    }
+}
+
+fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
+    let mut auth = AuthState::new(store.enabled, revision);
+    for (name, roles) in store.users {
+        let user = known.users().get(&name);
+        let (password, login) = user.map_or((UNREAD, Login::Password), |user| {
+            (user.password.clone(), user.login)
+        });
+        auth.insert_user(
+            name,
+            User {
+                password,
+                login,
+                roles: Vec::from_iter(roles),
+            },
+        );
+    }
+    for (name, permissions) in store.roles {
+        // For role root etcd answers with a permission that it does not store.
+        let role = match name.as_str() {
+            "root" => known.roles().get(&name).cloned().unwrap_or_default(),
+            _ => Role::new(permissions),
+        };
+        auth.insert_role(name, role);
+    }
+    auth
+}
+
+/// The change from a state's users to these. A ledger has only the digest of a hash.
+#[must_use]
+pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
+    let known = state.auth();
+    let mut auth = AuthChange::between(known, new);
+    let comparable = |user: &User| {
+        (
+            user.password.to_digest("", state.digest_key()),
+            user.login,
+            user.roles.clone(),
+        )
+    };
+    auth.users.retain(|name, user| {
+        known.users().get(name).map(comparable) != user.as_ref().map(comparable)
+    });
+    let is_news = auth.count() > 0 || known.revision() != new.revision();
+    Change {
+        auth: is_news.then_some(auth),
+        ..Change::default()
+    }
+}
