@@ -1,6 +1,9 @@
 # Configuration of `etcd-syncer run --config etcd-syncer.yaml`. Flags and the environment weigh more.
 # Lists may be written with commas, as here, or as YAML lists. `etcd-syncer config` shows how it is read.
 
+# raft joins the primary as a learner; watch needs only primary-endpoints, and no peer URLs.
+source: raft
+
 # Peer URLs of the primary's members; one that answers is enough.
 primary-peer-urls: http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380
 

@@ -398,6 +398,7 @@ pub(super) const ALL: &[(&str, &[Family])] = &[
     ("The two clusters", CLUSTERS),
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
+    ("The source", super::source_families::SOURCE),
     ("Names", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
 ];

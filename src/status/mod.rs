@@ -33,6 +33,7 @@ mod risk;
 mod routes;
 mod snapshot;
 mod source;
+mod source_families;
 mod stored;
 mod sync;
 mod users;

@@ -81,6 +81,8 @@ impl Page {
         let behind = view.behind_since.filter(|_| view.missing > 0);
         let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
+        // The alert for a stream without progress compares these two.
+        self.raft.leader_commit = self.raft.durable + view.missing;
         self.transport.held_bytes = view.held_bytes;
         self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
         let unknown = self.why_not_following(view);

@@ -25,6 +25,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Copy>> {
     fill(setup, &primary).await?;
     Ok(vec![
         copy(setup, Kind::Syncer, &primary).await?,
+        copy(setup, Kind::Watch, &primary).await?,
         copy(setup, Kind::Mirror, &primary).await?,
     ])
 }

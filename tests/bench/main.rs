@@ -5,7 +5,7 @@
 //! 1. **Copy.** One primary is filled with keys and has cut its log. Each tool in turn, the other one
 //!    not running, then copies that same primary into an empty standby of its own: this program by
 //!    a snapshot, make-mirror by reads of the keyspace.
-//! 2. **Follow.** Rounds of three phases: no tool, this program, make-mirror; every second round in
+//! 2. **Follow.** Rounds of four phases: no tool, the learner, the watch, make-mirror; every second round in
 //!    the reverse order, so that a machine that gets slower or faster favours nobody. Each phase has
 //!    a new primary and a new standby of the same settings (in the phase without a tool the standby
 //!    idles), and the same writers put new keys at full speed for the same time. New keys each time,

@@ -203,7 +203,7 @@ fn costs(text: &mut String, all: &[Follow]) {
 fn of_tools(all: &[Follow], show: fn(&Follow) -> String) -> Vec<String> {
     let cell = |phase: &Follow| match phase.tool {
         Kind::None => "-".to_owned(),
-        Kind::Syncer | Kind::Secured | Kind::Mirror => show(phase),
+        Kind::Syncer | Kind::Watch | Kind::Secured | Kind::Mirror => show(phase),
     };
     all.iter().map(cell).collect()
 }

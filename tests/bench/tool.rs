@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 
-use crate::harness::{Cluster, Process, Syncer};
+use crate::harness::{Cluster, Process, Source, Syncer};
 use crate::setup::Setup;
 
 /// Which tool.
@@ -16,17 +16,26 @@ pub(crate) enum Kind {
     Syncer,
     /// The same between clusters with TLS and auth.
     Secured,
+    /// The same with `--source watch`.
+    Watch,
     Mirror,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [Self::None, Self::Syncer, Self::Secured, Self::Mirror];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::None,
+        Self::Syncer,
+        Self::Secured,
+        Self::Watch,
+        Self::Mirror,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::None => "no tool",
             Self::Syncer => "etcd-syncer",
             Self::Secured => "same with TLS",
+            Self::Watch => "same by watch",
             Self::Mirror => "make-mirror",
         }
     }
@@ -76,6 +85,14 @@ impl Tool {
                 let builder = Syncer::builder(primary, standby)?.args(args);
                 primary.add_learner(&builder.peer_url()).await?;
                 Ok(Self::Syncer(Box::new(builder.spawn()?)))
+            }
+            Kind::Watch => {
+                let builder = Syncer::builder(primary, standby)?
+                    .source(Source::Watch)
+                    .env("ETCD_SYNCER_WATCH_POLL_EVERY", "30s");
+                Ok(Self::Syncer(Box::new(
+                    builder.args(&setup.conditions.syncer_args).spawn()?,
+                )))
             }
             Kind::Mirror => {
                 let folder = tempfile::Builder::new()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use etcd_client::Client;
 
+use super::cluster::Cluster;
 use super::compare::{Keys, META_PREFIX, Stored, read_keys};
 use super::poll::eventually;
 
@@ -54,4 +55,18 @@ pub fn merged<'a>(keys: &'a Keys, copies: &'a Keys) -> Result<Vec<(&'a [u8], [&'
         }
     }
     Ok(merged)
+}
+
+/// Waits for the same revision on both sides, where every field of every key must be equal.
+pub async fn assert_aligned(primary: &Cluster, standby: &Cluster) -> Result<()> {
+    let (primary, standby) = tokio::try_join!(primary.client(), standby.client())?;
+    let (_, keys, copies) = at_one_revision(&primary, &standby, Duration::from_secs(60)).await?;
+    let merged = merged(&keys, &copies)?;
+    ensure!(
+        merged.is_empty(),
+        "{} keys have other revisions: {:?}",
+        merged.len(),
+        merged.first()
+    );
+    Ok(())
 }

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use super::cluster::Cluster;
 use super::command::STREAM;
 use super::folder::Folder;
+use super::source::Source;
 use super::syncer::{Syncer, SyncerBuilder};
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
@@ -28,11 +29,22 @@ pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Resu
 /// # Errors
 /// If it can't be restored, or the stream has not begun after 30 seconds.
 pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<Syncer> {
+    let args: &[&str] = match Source::chosen() {
+        Source::Raft => &[],
+        Source::Watch => &["--source=watch"],
+    };
+    seed(primary, standby, args).await?;
+    attach(primary, standby, &[]).await
+}
+
+/// Restores the standby from the file that `seed` writes with these arguments.
+pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
     let folder = Folder::new("seed")?;
     let file = folder.path().join("seed.db");
     let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
     seed.args(["seed", "--stream", STREAM])
         .arg(&file)
+        .args(args)
         .args(["--primary-endpoints", &primary.client_endpoints().join(",")]);
     if let Some(security) = primary.security() {
         seed.args(security.primary_args()?);
@@ -49,7 +61,7 @@ pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<S
         standby.client().await?.auth_client().auth_enable().await?;
         standby.remember_access(true)?;
     }
-    attach(primary, standby, &[]).await
+    Ok(())
 }
 
 /// The same as [`attach`] for any program, and for any time; also says how long it took from its start.
@@ -61,7 +73,9 @@ pub async fn attach_within(
     builder: SyncerBuilder,
     within: Duration,
 ) -> Result<(Syncer, Duration)> {
-    primary.add_learner(&builder.peer_url()).await?;
+    if builder.source == Source::Raft {
+        primary.add_learner(&builder.peer_url()).await?;
+    }
     let started = Instant::now();
     let mut syncer = builder.spawn()?;
     syncer
@@ -96,7 +110,9 @@ pub async fn attach_pair(
 pub async fn attach_both(primary: &Cluster, both: [SyncerBuilder; 2]) -> Result<[Syncer; 2]> {
     let [first, second] = both;
     let urls = [first.peer_url(), second.peer_url()].join(",");
-    primary.add_learner(&urls).await?;
+    if first.source == Source::Raft {
+        primary.add_learner(&urls).await?;
+    }
     let mut first = first.spawn()?;
     wait_phase(&mut first, "streaming").await?;
     let mut second = second.spawn()?;
@@ -112,4 +128,14 @@ pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
     let what = format!("the phase is {phase}");
     let status = syncer.wait_status(&what, BEGUN_WITHIN, |status| status["phase"] == phase);
     status.await.map(drop)
+}
+
+/// Waits until the program is in sync at the primary's present revision; its status then.
+pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
+    let answer = primary.client().await?.get("any", None).await?;
+    let revision = answer.header().map(|header| header.revision());
+    let waiting = syncer.wait_status("in sync", 3 * BEGUN_WITHIN, |status| {
+        status["not_in_sync"].is_null() && status["revision"]["primary"].as_i64() >= revision
+    });
+    waiting.await
 }

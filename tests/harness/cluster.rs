@@ -22,6 +22,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(20);
 pub struct ClusterBuilder {
     version: Version,
     members: usize,
+    name_suffix: &'static str,
     login: Option<Login>,
     flags: Flags,
 }
@@ -31,6 +32,12 @@ impl ClusterBuilder {
     #[must_use]
     pub fn members(mut self, members: usize) -> Self {
         self.members = members;
+        self
+    }
+
+    #[must_use]
+    pub fn name_suffix(mut self, suffix: &'static str) -> Self {
+        self.name_suffix = suffix;
         self
     }
 
@@ -132,7 +139,7 @@ impl ClusterBuilder {
         let security = security.transpose()?.map(Box::new);
         let members = (0..self.members)
             .map(|i| {
-                let name = format!("m{i}");
+                let name = format!("m{i}{}", self.name_suffix);
                 let member = Member::new(&name, self.version, binaries, folder.path())?;
                 member.set_up(&self.flags, security.as_deref())
             })
@@ -169,6 +176,7 @@ impl Cluster {
         ClusterBuilder {
             version,
             members: 1,
+            name_suffix: "",
             login: None,
             flags: Flags {
                 token: String::new(),

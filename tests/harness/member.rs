@@ -156,9 +156,12 @@ impl Member {
             .args(["--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", initial_cluster])
             .args(["--initial-cluster-state", state])
-            .args(["--initial-cluster-token", &flags.token])
-            .args(["--logger", "zap", "--log-outputs", "stderr"])
-            .args(["--log-level", &flags.log_level]);
+            .args(["--initial-cluster-token", &flags.token]);
+        if !self.binaries.version.starts_with("3.3") {
+            command
+                .args(["--logger", "zap", "--log-outputs", "stderr"])
+                .args(["--log-level", &flags.log_level]);
+        }
         if flags.no_fsync {
             command.arg("--unsafe-no-fsync");
         }

@@ -46,14 +46,17 @@ mod process;
 mod restore;
 mod scene;
 mod security;
+mod source;
 pub mod state;
 mod syncer;
 mod terminal;
 mod workload;
 pub mod zookeeper;
 
-pub use aligned::{at_one_revision, merged};
-pub use attach::{attach, attach_both, attach_pair, attach_seeded, attach_within, wait_phase};
+pub use aligned::{assert_aligned, at_one_revision, merged};
+pub use attach::{
+    attach, attach_both, attach_pair, attach_seeded, attach_within, seed, wait_in_sync, wait_phase,
+};
 pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, Files, Wanted};
 pub use client::{connect, is_unavailable, standby};
@@ -75,6 +78,7 @@ pub use ports::free_port;
 pub use process::Process;
 pub use scene::{End, Scene};
 pub use security::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
+pub use source::Source;
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use terminal::Terminal;
 pub use workload::{Counters, Op, OpStream, Workload};

@@ -16,6 +16,7 @@ use super::http;
 use super::poll::{Fatal, eventually};
 use super::ports::free_port;
 use super::process::Process;
+use super::source::{Source, watch_variables};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_etcd-syncer");
 
@@ -55,6 +56,8 @@ impl Host {
 #[derive(Debug)]
 pub struct SyncerBuilder {
     program: String,
+    pub(super) source: Source,
+    watch_variables: Vec<(String, String)>,
     primary_peer_urls: Vec<String>,
     standby_endpoints: Vec<String>,
     stream: String,
@@ -89,6 +92,12 @@ impl SyncerBuilder {
     #[must_use]
     pub fn advertise(mut self, url: String) -> Self {
         self.advertised = Some(url);
+        self
+    }
+
+    #[must_use]
+    pub fn source(mut self, source: Source) -> Self {
+        self.source = source;
         self
     }
 
@@ -163,11 +172,15 @@ impl SyncerBuilder {
     fn run(&self) -> Result<Process> {
         let (peer_url, listen_url) = (self.peer_url(), self.listen_url());
         let mut command = self.host.command(&self.program);
+        command.arg("run");
+        match self.source {
+            Source::Watch => command.envs(self.watch_variables.clone()),
+            Source::Raft => command
+                .args(["--primary-peer-urls", &self.primary_peer_urls.join(",")])
+                .args(["--listen-peer-url", &listen_url])
+                .args(["--advertise-peer-url", &peer_url]),
+        };
         command
-            .arg("run")
-            .args(["--primary-peer-urls", &self.primary_peer_urls.join(",")])
-            .args(["--listen-peer-url", &listen_url])
-            .args(["--advertise-peer-url", &peer_url])
             .args(["--standby-endpoints", &self.standby_endpoints.join(",")])
             .args(["--stream", &self.stream])
             .arg("--data-dir")
@@ -221,8 +234,9 @@ impl Syncer {
             envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
         }
         Ok(SyncerBuilder {
-            program: std::env::var("ETCD_SYNCER_TEST_BINARY")
-                .unwrap_or_else(|_| PROGRAM.to_owned()),
+            program: std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(PROGRAM.to_owned()),
+            source: Source::chosen(),
+            watch_variables: watch_variables(primary)?,
             primary_peer_urls: primary.peer_urls(),
             standby_endpoints: standby.client_endpoints(),
             stream: STREAM.to_owned(),

@@ -42,10 +42,14 @@ impl Clients {
 /// Until the standby has everything, at the same revision: whoever lags behind revisions that are owed
 /// can miss what was deleted there.
 async fn wait_for_all(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
-    let index = primary.status(0).await?.raft_index();
+    let wanted = primary
+        .status(0)
+        .await?
+        .header()
+        .map(|header| header.revision());
     let has_it = |status: &Value| {
         let revision = &status["revision"];
-        status["raft"]["applied"].as_u64() >= Some(index)
+        revision["primary"].as_i64() >= wanted
             && status["lag"]["entries"] == 0
             && revision["standby"] == revision["primary"]
     };

@@ -212,8 +212,13 @@ async fn promoted(server: Server) -> Result<()> {
     let mut world = World::start(LONG_LEASE).await?;
     world.clients.ask(BURST).await?;
     world.clients.ask("pause").await?;
-    let index = world.primary.status(0).await?.raft_index();
-    let has_it = |status: &Value| status["raft"]["durable"].as_u64() >= Some(index);
+    let revision = world
+        .primary
+        .status(0)
+        .await?
+        .header()
+        .map(|header| header.revision());
+    let has_it = |status: &Value| status["revision"]["primary"].as_i64() >= revision;
     let waiting = world
         .syncer
         .wait_status("the burst", ANSWERS_WITHIN, has_it);

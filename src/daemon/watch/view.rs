@@ -41,12 +41,10 @@ impl Stream<'_> {
         behind_since: Option<Instant>,
     ) -> SourceView {
         let (head, rows) = (progress.head, self.rows(progress));
-        let warnings = rows.iter().filter(|row| row.is_warning).count() as u64;
         let figures = [
             ("interruptions", progress.interruptions),
             ("gaps", progress.gaps),
             ("comparisons", progress.comparisons),
-            ("warnings", warnings),
         ];
         SourceView {
             primary: Some(self.primary.id),

@@ -93,8 +93,7 @@ function stations(status, flows) {
   const heard = raft.last_heard_seconds;
   const isSilent = heard === null || heard > 5;
   const ofLearner = (row) => (isLearner(status) ? [row] : []);
-  const committed = isLearner(status)
-    ? Math.max(raft.leader_commit, raft.primary_index ?? 0) : raft.durable + (status.loss.entries ?? 0);
+  const committed = Math.max(raft.leader_commit, raft.primary_index ?? 0);
   const received = isLearner(status) ? raft.received : raft.applied + held.queued_entries;
   const isJoined = status.phase === "streaming" || status.phase === "installing";
   const isLoaded = raft.applied > 0;

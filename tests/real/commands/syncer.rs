@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
 const SOON: Duration = Duration::from_secs(30);
 
 /// Files below `tests/real`, a test in each, and the commands that it runs.
-const ELSEWHERE: [(&str, &str, &[&str]); 13] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 14] = [
     (
         "e2e/zookeeper/holds.rs",
         "an_empty_tree_or_another_ensemble_deletes_nothing",
@@ -28,6 +28,11 @@ const ELSEWHERE: [(&str, &str, &[&str]); 13] = [
             "check --zookeeper-servers",
             "check --repair --take",
         ],
+    ),
+    (
+        "e2e/watch/mod.rs",
+        "k3s_is_recognised_and_its_stream_changes_the_source",
+        &["attach --source", "run --source", "seed --source"],
     ),
     (
         "e2e/attach.rs",

@@ -31,4 +31,5 @@ mod unknown_patch;
 mod upgrade;
 mod users;
 mod voter;
+mod watch;
 mod zookeeper;

@@ -20,8 +20,11 @@ pub(super) struct ApiServer {
     etcd: Vec<String>,
 }
 
-/// The folder with the programs of Kubernetes; the first call builds them.
+/// The folder with the programs of Kubernetes; the first call builds them, unless they are given.
 pub(super) async fn binaries() -> Result<PathBuf> {
+    if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_KUBERNETES") {
+        return Ok(folder.into());
+    }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/install.sh");
     let mut install = tokio::process::Command::new(script);
     let output = install.stderr(Stdio::inherit()).output().await?;

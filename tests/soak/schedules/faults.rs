@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::host;
 use super::plan::{Fault, Process, Side};
-use super::proxy::Condition;
 use super::stage::{PATIENCE, Stage, workload};
 use crate::harness::{Cluster, Syncer, Version, eventually};
+use crate::proxy::Condition;
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 

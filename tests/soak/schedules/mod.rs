@@ -10,7 +10,6 @@ mod history;
 mod host;
 mod monitor;
 mod plan;
-mod proxy;
 mod stage;
 
 use std::collections::BTreeMap;

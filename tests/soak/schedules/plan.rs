@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::proxy::{Condition, Direction, Route};
+use crate::proxy::{Condition, Direction, Route};
 
 /// Enough for a backlog that may be merged.
 const BURST: Range<usize> = 700..1_200;

@@ -14,10 +14,10 @@ use super::history::{History, revision};
 use super::host::Host;
 use super::monitor::{Monitor, checkpoint};
 use super::plan::{Schedule, Setup, Side};
-use super::proxy::{Proxies, Route};
 use crate::harness::{
     Cluster, Counters, Fatal, STREAM, Syncer, Version, Workload, eventually, http_get,
 };
+use crate::proxy::{Proxies, Route};
 
 /// For any recovery, on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);

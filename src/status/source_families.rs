@@ -1,0 +1,50 @@
+//! The metrics of the kind of source, and those of a watch. Pure.
+
+use super::family::Samples::{Computed, Series};
+use super::family::{Family, metric};
+use super::page::Page;
+
+pub(super) const SOURCE: &[Family] = &[
+    metric(
+        "source_info",
+        "The kind of source that the stream follows.",
+        Series(&["source"], |page| {
+            vec![(vec![page.source.name.as_str()], 1.0)]
+        }),
+    ),
+    metric(
+        "source_warnings",
+        "Guarantees that the source cannot give now; the status page names them.",
+        Computed(|page| {
+            page.source
+                .rows
+                .iter()
+                .map(|row| f64::from(row.is_warning))
+                .fold(0.0, |sum, one| sum + one)
+        }),
+    ),
+    metric(
+        "watch_interruptions_total",
+        "Watches of the primary that have ended.",
+        Computed(|page| of_watch(page, "interruptions")),
+    ),
+    metric(
+        "watch_gaps_total",
+        "Times that the primary skipped revisions in a watch.",
+        Computed(|page| of_watch(page, "gaps")),
+    ),
+    metric(
+        "watch_comparisons_total",
+        "Times that a watch could not catch up, and a copy of the primary was compared.",
+        Computed(|page| of_watch(page, "comparisons")),
+    ),
+];
+
+fn of_watch(page: &Page, name: &str) -> f64 {
+    let figure = page
+        .source
+        .figures
+        .get(name)
+        .filter(|_| page.source.name == "watch");
+    figure.map_or(0.0, |count| *count as f64)
+}

@@ -1,0 +1,48 @@
+//! How the program under test follows its primary.
+
+use anyhow::Result;
+
+use super::cluster::Cluster;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Raft,
+    Watch,
+}
+
+impl Source {
+    /// For tests that name none: the raft log, unless `ETCD_SYNCER_TEST_SOURCE=watch`.
+    pub fn chosen() -> Self {
+        match std::env::var("ETCD_SYNCER_TEST_SOURCE").as_deref() {
+            Ok("watch") => Self::Watch,
+            _ => Self::Raft,
+        }
+    }
+}
+
+/// The options for a watch of `primary`, as variables, so that a test's flags weigh more.
+pub(super) fn watch_variables(primary: &Cluster) -> Result<Vec<(String, String)>> {
+    let mut options = vec![
+        "--source=watch".to_owned(),
+        "--watch-poll-every=1s".to_owned(),
+        format!(
+            "--primary-endpoints={}",
+            primary.client_endpoints().join(",")
+        ),
+    ];
+    if let Some(security) = primary.security() {
+        options.extend(security.primary_args()?);
+        options.extend(
+            security
+                .password()
+                .map(|word| format!("--primary-password={word}")),
+        );
+    }
+    let options = options
+        .iter()
+        .filter_map(|option| option.strip_prefix("--")?.split_once('='));
+    let variable = |name: &str| format!("ETCD_SYNCER_{}", name.replace('-', "_").to_uppercase());
+    Ok(options
+        .map(|(name, value)| (variable(name), value.to_owned()))
+        .collect())
+}

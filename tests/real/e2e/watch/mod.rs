@@ -1,0 +1,218 @@
+//! `run --source watch`: following, coming back, and changing the source.
+
+mod rights;
+mod verbs;
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::harness::{
+    Cluster, Source, Syncer, Version, Workload, assert_aligned, attach_both, command, on, put_last,
+    read_keys, seed, wait_in_sync, wait_phase, wait_same, wait_same_keys_and_values,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+
+async fn clusters(from: Version) -> Result<(Cluster, Cluster)> {
+    let start = |version| Cluster::builder(version).no_fsync().start();
+    tokio::try_join!(start(from), start(Version::V3_7))
+}
+
+async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
+    let mut syncer = Syncer::builder(primary, standby)?
+        .source(Source::Watch)
+        .args(args)
+        .spawn()?;
+    wait_in_sync(&mut syncer, primary).await?;
+    Ok(syncer)
+}
+
+/// It ends with a revision, so that no lease is left waiting for one.
+async fn work(primary: &Cluster, seed: u64) -> Result<()> {
+    Workload::new(seed).operations(150).run(primary).await?;
+    put_last(&primary.client().await?).await
+}
+
+async fn compact(primary: &Cluster) -> Result<i64> {
+    let mut client = primary.client().await?;
+    let (revision, _) = read_keys(&client).await?;
+    client.compact(revision, None).await?;
+    Ok(revision)
+}
+
+fn endpoints(primary: &Cluster) -> String {
+    format!(
+        "--primary-endpoints={}",
+        primary.client_endpoints().join(",")
+    )
+}
+
+async fn comparisons(syncer: &mut Syncer, primary: &Cluster) -> Result<Value> {
+    Ok(wait_in_sync(syncer, primary).await?["source"]["figures"]["comparisons"].take())
+}
+
+/// Whether a command succeeded, and its output on one line.
+async fn said(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, String)> {
+    let output = command(verb, standby, args).await?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    Ok((
+        output.status.success(),
+        text.split_whitespace().collect::<Vec<_>>().join(" "),
+    ))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_comes_back_by_events_or_by_a_copy() -> Result<()> {
+    on(&[Version::V3_4], async |version| {
+        let (primary, mut standby) = clusters(version).await?;
+        work(&primary, 1).await?;
+        seed(&primary, &mut standby, &["--source=watch"]).await?;
+        let mut syncer = watching(&primary, &standby, &[]).await?;
+        work(&primary, 2).await?;
+        for (most, compared) in [(10_000, 0), (10, 1)] {
+            syncer.kill()?;
+            work(&primary, most).await?;
+            syncer.respawn_with([format!("--watch-catch-up-max={most}")])?;
+            assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
+            assert_aligned(&primary, &standby).await?;
+        }
+        // A compaction at the held revision drops its events, and one just after it the next ones.
+        for (is_held, compared) in [(true, 0), (false, 1)] {
+            if !is_held {
+                syncer.kill()?;
+            }
+            primary.client().await?.delete("last", None).await?;
+            if is_held {
+                wait_in_sync(&mut syncer, &primary).await?;
+            }
+            let compacted = compact(&primary).await?;
+            syncer.respawn_with::<&str>([])?;
+            assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
+            wait_same(&primary, &standby, SOON).await?;
+            let status = wait_in_sync(&mut syncer, &primary).await?;
+            assert_eq!(status["revision"]["primary_compact"], compacted);
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6).await?;
+    let mut syncer = watching(&primary, &standby, &[]).await?;
+    let backup = tempfile::NamedTempFile::new()?;
+    primary.save(0, backup.path()).await?;
+    for (writes, why) in [(5, "has other events"), (0, "it is at revision 1")] {
+        primary.client().await?.put("only here", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        syncer.kill()?;
+        primary.restore(backup.path()).await?;
+        for _ in 0..writes {
+            put_last(&primary.client().await?).await?;
+        }
+        for why in [why, "an earlier process"] {
+            syncer.respawn_with::<&str>([])?;
+            wait_phase(&mut syncer, "halted").await?;
+            ensure!(syncer.log()?.contains(why), "{}", syncer.log()?);
+        }
+        assert_eq!(
+            standby
+                .client()
+                .await?
+                .get("only here", None)
+                .await?
+                .count(),
+            1
+        );
+        syncer.respawn_with(["--on-new-history=copy"])?;
+        wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_replica_takes_over() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_5).await?;
+    let replica = || {
+        anyhow::Ok(
+            Syncer::builder(&primary, &standby)?
+                .source(Source::Watch)
+                .args(["--lock-ttl=3s"]),
+        )
+    };
+    let [mut first, mut second] = attach_both(&primary, [replica()?, replica()?]).await?;
+    wait_in_sync(&mut first, &primary).await?;
+    first.pause()?;
+    work(&primary, 1).await?;
+    wait_in_sync(&mut second, &primary).await?;
+    first.resume()?;
+    wait_phase(&mut first, "waiting").await?;
+    second.kill()?;
+    put_last(&primary.client().await?).await?;
+    wait_in_sync(&mut first, &primary).await?;
+    wait_same(&primary, &standby, SOON).await
+}
+
+/// Names and a key as k3s has them; the test promotes the learner as k3s does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
+    let builder = Cluster::builder(Version::V3_6).no_fsync();
+    let (primary, mut standby) = tokio::try_join!(
+        builder.clone().name_suffix("-3f9a01bc").start(),
+        builder.start()
+    )?;
+    primary
+        .client()
+        .await?
+        .put("k3s/apiaddresses", "[]", None)
+        .await?;
+    seed(&primary, &mut standby, &[]).await?;
+    let urls = endpoints(&primary);
+    let builder = Syncer::builder(&primary, &standby)?
+        .source(Source::Raft)
+        .args([&urls]);
+    let (ours, peers) = (builder.peer_url(), primary.peer_urls().join(","));
+    let args = [
+        "--yes",
+        &urls,
+        "--primary-peer-urls",
+        &peers,
+        "--listen-peer-url",
+        &ours,
+        "--advertise-peer-url",
+        &ours,
+    ];
+    let (is_attached, text) = said("attach", &standby, &args).await?;
+    ensure!(
+        !is_attached && text.contains("use --source watch"),
+        "{text}"
+    );
+
+    let learner = primary.add_learner(&ours).await?;
+    let mut syncer = builder.spawn()?;
+    work(&primary, 1).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    primary.promote(learner).await?;
+    assert_eq!(syncer.wait_exit(SOON).await?, Some(17));
+    let (is_ready, text) = said("attach", &standby, &["--source=watch", &urls]).await?;
+    ensure!(is_ready, "{text}");
+    syncer.respawn_with(["--source=watch", &urls])?;
+    // These make up for the revisions that the voter's last entries may have cost.
+    for _ in 0..10 {
+        put_last(&primary.client().await?).await?;
+    }
+    work(&primary, 2).await?;
+    assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
+    assert_aligned(&primary, &standby).await?;
+
+    syncer.kill()?;
+    work(&primary, 3).await?;
+    primary.add_learner(&ours).await?;
+    syncer.respawn_with([&urls])?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    work(&primary, 4).await?;
+    assert_aligned(&primary, &standby).await
+}

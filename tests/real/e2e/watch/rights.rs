@@ -1,0 +1,149 @@
+//! A user who may read one prefix, one who may read all keys, and one with role root.
+
+use anyhow::{Result, ensure};
+use etcd_client::{Permission, UserAddOptions};
+
+use super::{SOON, compact, comparisons, endpoints, said, watching, work};
+use crate::harness::{
+    Cluster, Login, SYNCER, Version, assert_aligned, eventually, key_differences, on, read_keys,
+    seed, wait_in_sync, wait_same_keys_and_values,
+};
+
+/// Our user of the primary has only this permission.
+async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
+    let primary = Cluster::builder(version)
+        .no_fsync()
+        .secured(Login::Certificates);
+    let (primary, standby) = tokio::try_join!(
+        primary.start(),
+        Cluster::builder(Version::V3_7).no_fsync().start()
+    )?;
+    let mut root = primary.client().await?;
+    root.role_add("reader").await?;
+    root.role_grant_permission("reader", permission).await?;
+    root.user_grant_role(SYNCER, "reader").await?;
+    root.user_revoke_role(SYNCER, "root").await?;
+    work(&primary, 1).await?;
+    Ok((primary, standby))
+}
+
+async fn says(
+    verb: &str,
+    (primary, standby): (&Cluster, &Cluster),
+    more: &[&str],
+    words: &str,
+) -> Result<bool> {
+    let mut args = primary.security().expect("it is secured").primary_args()?;
+    args.push(endpoints(primary));
+    let args: Vec<&str> = args
+        .iter()
+        .map(String::as_str)
+        .chain(more.iter().copied())
+        .collect();
+    let (is_done, text) = said(verb, standby, &args).await?;
+    ensure!(text.contains(words), "{verb}: {text}");
+    Ok(is_done)
+}
+
+fn all_keys() -> Permission {
+    Permission::read("\0").with_range_end("\0")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
+    on(&[Version::V3_6], async |version| {
+        let (primary, mut standby) = limited(version, all_keys()).await?;
+        tokio::try_join!(
+            seed(&primary, &mut standby, &["--source", "watch"]),
+            work(&primary, 2)
+        )?;
+        let both = (&primary, &standby);
+        ensure!(
+            says(
+                "attach",
+                both,
+                &["--source", "watch"],
+                "give --primary-user role root"
+            )
+            .await?
+        );
+        let mut syncer = watching(&primary, &standby, &[]).await?;
+        assert_aligned(&primary, &standby).await?;
+        assert_eq!(syncer.metric("etcd_syncer_source_warnings").await?, 1.0);
+        ensure!(
+            !says(
+                "switch",
+                both,
+                &["--yes"],
+                "must have role root to freeze it"
+            )
+            .await?
+        );
+
+        let mut root = primary.client().await?;
+        root.user_add("app", "", Some(UserAddOptions::new().with_no_pwd()))
+            .await?;
+        root.user_grant_role(SYNCER, "root").await?;
+        let has_user = async || Ok(standby.client().await?.user_get("app").await?);
+        eventually("the standby has the user", SOON, has_user).await?;
+        work(&primary, 3).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+
+        syncer.kill()?;
+        root.user_revoke_role(SYNCER, "root").await?;
+        work(&primary, 4).await?;
+        compact(&primary).await?;
+        syncer.respawn()?;
+        work(&primary, 5).await?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
+        has_user().await?;
+        wait_same_keys_and_values(&primary, &standby, SOON).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
+    on(&[Version::V3_4, Version::V3_7], async |version| {
+        let (primary, standby) = limited(version, Permission::read("work/").with_prefix()).await?;
+        let (both, prefix) = ((&primary, &standby), "--include-prefix=work/");
+        ensure!(
+            !says(
+                "attach",
+                both,
+                &["--source=watch"],
+                "name one prefix that it may read"
+            )
+            .await?
+        );
+        ensure!(
+            says(
+                "attach",
+                both,
+                &["--source=watch", prefix],
+                "let --primary-user read all keys"
+            )
+            .await?
+        );
+        compact(&primary).await?;
+        let mut syncer = watching(&primary, &standby, &[prefix]).await?;
+        work(&primary, 2).await?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
+        says("check", both, &[], "not compared").await?;
+        let mut root = primary.client().await?;
+        let differences = key_differences(
+            &read_keys(&root).await?.1,
+            &read_keys(&standby.client().await?).await?.1,
+        );
+        ensure!(
+            differences.len() == 1 && differences[0].starts_with("\"last\""),
+            "{differences:?}"
+        );
+
+        // Keys that it could not see before are no sign of another history.
+        root.role_grant_permission("reader", all_keys()).await?;
+        syncer.respawn()?;
+        wait_in_sync(&mut syncer, &primary).await.map(drop)
+    })
+    .await
+}

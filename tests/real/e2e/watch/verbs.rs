@@ -1,0 +1,104 @@
+//! `check`, `switch`, `drill` and `promote` for a stream that a watch writes.
+
+use anyhow::{Result, ensure};
+use etcd_client::{Client, ConnectOptions};
+
+use super::{SOON, clusters, endpoints, said, watching, work};
+use crate::harness::{
+    Cluster, Version, assert_aligned, on, read_keys, read_leases, report, seed,
+    wait_same_keys_and_values,
+};
+
+/// The process polls once an hour, so the verbs must bring the late lease and password over.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switch_loses_nothing_that_only_a_poll_shows() -> Result<()> {
+    on(&[Version::V3_6], async |version| {
+        let (primary, mut standby) = clusters(version).await?;
+        seed(&primary, &mut standby, &["--source=watch"]).await?;
+        let urls = endpoints(&primary);
+        let (is_done, text) = said("switch", &standby, &["--yes", &urls]).await?;
+        ensure!(!is_done && text.contains("no syncer watches"), "{text}");
+        let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
+        work(&primary, 1).await?;
+        assert_aligned(&primary, &standby).await?;
+        let mut client = primary.client().await?;
+        client.user_add("root", "first", None).await?;
+        client.user_grant_role("root", "root").await?;
+        report("check", &standby, &[&urls]).await?;
+        client.user_change_password("root", "second").await?;
+        client.lease_grant(777, None).await?;
+        let leases = read_leases(&client).await?;
+        let done = report("switch", &standby, &["--yes", &urls]).await?;
+        ensure!(done["clients"] == "same", "{done}");
+        assert_eq!(syncer.wait_exit(SOON).await?, Some(18));
+        let mut new = standby.client().await?;
+        let moved = read_leases(&new).await?;
+        ensure!(
+            leases
+                .iter()
+                .all(|(id, lease)| moved.get(id) == Some(lease)),
+            "{moved:?}"
+        );
+
+        let folder = tempfile::tempdir()?;
+        let dir = format!("--dir={}", folder.path().display());
+        report(
+            "switch",
+            &primary,
+            &["--back", "--yes", &dir, &endpoints(&standby)],
+        )
+        .await?;
+        let back = watching(&standby, &primary, &[]).await?;
+        // The checkpoint is still a learner's.
+        let (is_ready, text) =
+            said("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
+        ensure!(is_ready, "{text}");
+        work(&standby, 2).await?;
+        wait_same_keys_and_values(&standby, &primary, SOON).await?;
+        drop(back);
+        new.auth_enable().await?;
+        let login = ConnectOptions::new().with_user("root", "second");
+        Box::pin(Client::connect(standby.client_endpoints(), Some(login))).await?;
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_drains_a_survivor_or_its_disk() -> Result<()> {
+    let start = |members| {
+        Cluster::builder(Version::V3_4)
+            .members(members)
+            .no_fsync()
+            .start()
+    };
+    let (mut primary, first, second) = tokio::try_join!(start(2), start(1), start(1))?;
+    work(&primary, 1).await?;
+    for standby in [&first, &second] {
+        watching(&primary, standby, &[]).await?;
+    }
+    let programs = format!(
+        "--etcd-dir={}",
+        first.binaries()?.etcd.with_file_name("").display()
+    );
+    report("drill", &first, &[&programs]).await?;
+    work(&primary, 2).await?;
+    let (revision, keys) = read_keys(&primary.client_of(0).await?).await?;
+    let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
+    for (standby, lost, remains) in [(&first, 1, endpoints(&primary)), (&second, 0, disk)] {
+        primary.kill(lost)?;
+        let done = report("promote", standby, &["--yes", &remains]).await?;
+        ensure!(
+            done["revision"] == revision && done["brought_over"].as_u64() > Some(0),
+            "{done}"
+        );
+        let (_, copies) = read_keys(&standby.client().await?).await?;
+        for (key, stored) in &keys {
+            assert_eq!(
+                (&copies[key].value, copies[key].lease),
+                (&stored.value, stored.lease)
+            );
+        }
+    }
+    Ok(())
+}

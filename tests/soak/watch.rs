@@ -1,0 +1,340 @@
+//! The watch source under faults, against releases that lose events, and its cost to the primary.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::Client;
+use futures_util::future::try_join_all;
+use tokio::time::sleep;
+
+use crate::harness::state::{Dump, assert_same_state};
+use crate::harness::{
+    Binaries, Cluster, Source, Syncer, Version, Workload, assert_aligned,
+    assert_same_keys_and_values, at_one_revision, cases, eventually, merged, put_last, report,
+    seed, wait_in_sync, wait_same,
+};
+use crate::proxy::{Condition, Direction, Proxies, Route};
+
+const SOON: Duration = Duration::from_secs(120);
+const ROUTE: Route = Route::ToPrimaryClients;
+
+async fn revision(client: &Client) -> Result<i64> {
+    let answer = client.kv_client().get("any", None).await?;
+    Ok(answer.header().context("a header")?.revision())
+}
+
+async fn watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<Syncer> {
+    seed(primary, standby, &["--source=watch"]).await?;
+    let mut syncer = Syncer::builder(primary, standby)?
+        .source(Source::Watch)
+        .args(args)
+        .spawn()?;
+    wait_in_sync(&mut syncer, primary).await?;
+    Ok(syncer)
+}
+
+async fn pair(from: Version, members: usize, to: Version) -> Result<(Cluster, Cluster)> {
+    let builder = |version| Cluster::builder(version).no_fsync().log_level("error");
+    tokio::try_join!(builder(from).members(members).start(), builder(to).start())
+}
+
+/// Random work while each kind of fault happens twice. The primary compacts at the standby's
+/// revision, or at its own if it `overtakes`.
+async fn faults(
+    (primary, standby): (&mut Cluster, &Cluster),
+    syncer: &mut Syncer,
+    proxies: &Proxies,
+    overtakes: bool,
+) -> Result<()> {
+    let work = Workload::new(fastrand::u64(..))
+        .operations(usize::MAX)
+        .keys(500)
+        .pause(Duration::from_millis(30));
+    let working = tokio::spawn(work.run_on(primary.client_endpoints()));
+    let mut faults = [0, 0, 1, 1, 2, 2];
+    fastrand::shuffle(&mut faults);
+    for fault in faults {
+        sleep(Duration::from_millis(fastrand::u64(100..1_500))).await;
+        let member = fastrand::usize(..3);
+        match fault {
+            0 => syncer.kill()?,
+            1 => proxies.set(ROUTE, Direction::Both, Condition::Cut),
+            _ => primary.kill(member)?,
+        }
+        sleep(Duration::from_millis(500)).await;
+        let mut client = primary.client_of((member + 1) % 3).await?;
+        let reference = if overtakes {
+            client.clone()
+        } else {
+            standby.client().await?
+        };
+        eventually("a compaction", SOON, async || {
+            match client.compact(revision(&reference).await?, None).await {
+                Err(error) if !error.to_string().contains("has been compacted") => {
+                    Err(error.into())
+                }
+                _ => Ok(()),
+            }
+        })
+        .await?;
+        match fault {
+            0 => syncer.respawn()?,
+            1 => proxies.set(ROUTE, Direction::Both, Condition::Open),
+            _ => primary.restart(member).await?,
+        }
+    }
+    ensure!(!working.is_finished(), "{:?}", working.await);
+    working.abort();
+    wait_in_sync(syncer, primary).await?;
+    // Leases without keys come with a poll, and then with the next revision.
+    eventually("the same keys and leases", SOON, async || {
+        wait_same(primary, standby, Duration::from_secs(3)).await
+    })
+    .await
+}
+
+async fn differential(from: Version, to: Version) -> Result<()> {
+    let (mut primary, mut standby) = pair(from, 3, to).await?;
+    Workload::new(1).operations(300).run(&primary).await?;
+    let (mut proxies, dump) = (Proxies::default(), tempfile::NamedTempFile::new()?);
+    let urls = proxies
+        .open_all(ROUTE, &primary.client_endpoints())
+        .await?
+        .join(",");
+    let args = [
+        "--primary-endpoints",
+        &urls,
+        "--dump-state",
+        dump.path().to_str().context("a path")?,
+    ];
+    let mut syncer = watching(&primary, &mut standby, &args).await?;
+    for overtakes in [false, true] {
+        let played = Box::pin(faults(
+            (&mut primary, &standby),
+            &mut syncer,
+            &proxies,
+            overtakes,
+        ))
+        .await;
+        played.with_context(|| syncer.log().unwrap_or_default())?;
+        let (ours, theirs) = (primary.client().await?, standby.client().await?);
+        // A comparison leaves the standby a few revisions ahead.
+        while revision(&ours).await? < revision(&theirs).await? {
+            put_last(&ours).await?;
+        }
+        let (revision, keys, copies) = at_one_revision(&ours, &theirs, SOON).await?;
+        let (later, copied) = (merged(&keys, &copies)?.len(), syncer.installations()?.len());
+        println!(
+            "{from} -> {to}: revision {revision}, {copied} comparisons, {later} of {} keys with other revisions",
+            keys.len()
+        );
+        let is_exact = later == 0 && syncer.status().await?["revision"]["merged"].is_null();
+        ensure!(
+            if overtakes { copied > 0 } else { is_exact },
+            "{}",
+            syncer.log()?
+        );
+    }
+    syncer.terminate()?;
+    ensure!(syncer.wait_exit(SOON).await? == Some(0));
+    assert_same_state(&Dump::read(dump.path())?, &primary).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_work_under_faults() -> Result<()> {
+    let [v4, v5, v6, v7] = Version::ALL;
+    for (from, to) in cases(&[(v4, v7), (v5, v6), (v6, v5), (v7, v4)]) {
+        Box::pin(differential(*from, *to)).await?;
+    }
+    Ok(())
+}
+
+/// 64 writers put values of this size to 10,000 keys until `is_over`; the longest put.
+async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> Result<Duration> {
+    let writers = (0..64).map(|_| async {
+        let mut longest = Duration::ZERO;
+        loop {
+            let (key, began) = (format!("load/{}", fastrand::u32(..10_000)), Instant::now());
+            let answer = client
+                .kv_client()
+                .put(key, vec![fastrand::u8(..); bytes], None)
+                .await?;
+            longest = longest.max(began.elapsed());
+            if is_over(answer.header().context("a header")?.revision()) {
+                return anyhow::Ok(longest);
+            }
+        }
+    });
+    Ok(try_join_all(writers)
+        .await?
+        .into_iter()
+        .max()
+        .unwrap_or_default())
+}
+
+/// A member that cannot queue the news of a compaction forgets it, and skips to its last revision.
+/// Events larger than the window of a slow link keep the queue full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
+    let builder = Cluster::builder(Version::V3_4)
+        .no_fsync()
+        .extra_args(["--max-request-bytes=10000000"]);
+    let (primary, mut standby) = tokio::try_join!(builder.clone().start(), builder.start())?;
+    let mut proxies = Proxies::default();
+    let url = proxies.open(ROUTE, &primary.client_endpoints()[0]).await?;
+    let mut syncer = watching(&primary, &mut standby, &["--primary-endpoints", &url]).await?;
+    let mut client = primary.client().await?;
+    for trial in 1..=4 {
+        proxies.set(
+            ROUTE,
+            Direction::Back,
+            Condition::Delayed(Duration::from_millis(600)),
+        );
+        for _ in 0..5 {
+            client.put("large", vec![trial; 5_000_000], None).await?;
+        }
+        let end = revision(&client).await? + 300;
+        load(&client, 10, |revision| revision > end).await?;
+        client.compact(end, None).await?;
+        sleep(Duration::from_secs(4)).await;
+        proxies.set(ROUTE, Direction::Back, Condition::Open);
+        put_last(&client).await?;
+        let status = wait_in_sync(&mut syncer, &primary).await?;
+        assert_same_keys_and_values(&primary, &standby).await?;
+        if status["source"]["figures"]["gaps"] != 0 {
+            println!(
+                "trial {trial}: {:?}",
+                syncer.log()?.lines().find(|line| line.contains("skipped"))
+            );
+            return Ok(());
+        }
+    }
+    anyhow::bail!(
+        "etcd {} lost no event: {}",
+        primary.release(0)?,
+        syncer.log()?
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_stalls_closes_the_watch() -> Result<()> {
+    let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
+    let mut syncer = watching(
+        &primary,
+        &mut standby,
+        &["--receive-bytes-max=16MiB", "--exact-replay-max=1h"],
+    )
+    .await?;
+    standby.pause(0)?;
+    load(&primary.client().await?, 50_000, |revision| revision > 800).await?;
+    let is_closed = |status: &serde_json::Value| {
+        status["lag"]["unknown"]
+            .to_string()
+            .contains("the watch is closed")
+    };
+    syncer
+        .wait_status("a closed watch", SOON, is_closed)
+        .await?;
+    standby.resume(0)?;
+    assert_aligned(&primary, &standby).await
+}
+
+/// `ETCD_SYNCER_WATCH_CATCH_UP_MAX=100000000` shows the harm of catching up by the watch.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
+    let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
+    let mut syncer = watching(&primary, &mut standby, &[]).await?;
+    let (client, began) = (primary.client().await?, Instant::now());
+    syncer.kill()?;
+    let alone = load(&client, 256, |_| began.elapsed().as_secs() >= 60).await?;
+    let behind = revision(&client).await?;
+    syncer.respawn()?;
+    let beside = load(&client, 256, |_| began.elapsed().as_secs() >= 90).await?;
+    let (written, rested) = (revision(&client).await? - behind, Instant::now());
+    println!(
+        "{behind} revisions behind; longest put alone {alone:?}, and of the {written} in the next 30 s {beside:?}"
+    );
+    ensure!(beside < (3 * alone).max(Duration::from_secs(1)));
+    let status = wait_in_sync(&mut syncer, &primary).await?;
+    println!(
+        "in sync {:?} after the load: {}",
+        rested.elapsed(),
+        status["source"]["figures"]
+    );
+    assert_same_keys_and_values(&primary, &standby).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the folder of an etcd 3.3 in ETCD_SYNCER_TEST_ETCD_3_3"]
+async fn etcd_3_3_moves_to_3_7() -> Result<()> {
+    let folder = PathBuf::from(std::env::var("ETCD_SYNCER_TEST_ETCD_3_3")?);
+    let binaries = Binaries {
+        etcd: folder.join("etcd"),
+        etcdctl: folder.join("etcdctl"),
+        etcdutl: None,
+        version: "3.3".to_owned(),
+    };
+    for is_root in [true, false] {
+        let primary = Cluster::builder(Version::V3_4)
+            .start_from(binaries.clone())
+            .await?;
+        let mut standby = Cluster::builder(Version::V3_7).start().await?;
+        Workload::new(1).run(&primary).await?;
+        let mut syncer = if is_root {
+            watching(&primary, &mut standby, &[]).await?
+        } else {
+            seed_as_reader(&primary, &mut standby).await?;
+            Syncer::builder(&primary, &standby)?
+                .source(Source::Watch)
+                .spawn()?
+        };
+        Workload::new(2).run(&primary).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        assert_aligned(&primary, &standby).await?;
+        let urls = primary.client_endpoints().join(",");
+        report("check", &standby, &["--primary-endpoints", &urls]).await?;
+        let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
+        ensure!(done["clients"] == "same", "{done}");
+        ensure!(
+            put_last(&primary.client().await?).await.is_err(),
+            "it is frozen"
+        );
+    }
+    Ok(())
+}
+
+/// Auth is enabled only meanwhile.
+async fn seed_as_reader(primary: &Cluster, standby: &mut Cluster) -> Result<()> {
+    let mut client = primary.client().await?;
+    for name in ["root", "etcd-syncer"] {
+        client.user_add(name, "word", None).await?;
+        client.role_add(name).await?;
+        client.user_grant_role(name, name).await?;
+    }
+    client
+        .role_grant_permission(
+            "etcd-syncer",
+            etcd_client::Permission::read("\0").with_range_end("\0"),
+        )
+        .await?;
+    client.auth_enable().await?;
+    let password = tempfile::NamedTempFile::new()?;
+    std::fs::write(&password, "word")?;
+    let login = format!("--primary-password-file={}", password.path().display());
+    seed(primary, standby, &["--source=watch", &login]).await?;
+    ensure!(
+        standby
+            .client()
+            .await?
+            .user_list()
+            .await?
+            .users()
+            .is_empty(),
+        "it was a snapshot"
+    );
+    primary
+        .etcdctl(&["--user=root:word", "auth", "disable"])
+        .await
+        .map(drop)
+}
