@@ -382,10 +382,15 @@ impl Cluster {
     }
 
     fn not_root(&self, what: &str) -> String {
-        match self.session.credentials() {
+        let named = self.session.credentials().map(|user| user.name.clone());
+        // On a standby, the user of our certificate may not exist yet.
+        let certified = self
+            .session
+            .certified()
+            .filter(|_| self.options.role == Role::PRIMARY);
+        match named.or(certified) {
             Some(user) => format!(
-                "{what}: user {:?} needs role root there: `etcdctl user grant-role {} root`",
-                user.name, user.name
+                "{what}: user {user:?} needs role root there: `etcdctl user grant-role {user} root`"
             ),
             None => self.no_login(what),
         }

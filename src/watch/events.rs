@@ -47,6 +47,12 @@ pub enum Interruption {
 
 impl From<Failure> for Interruption {
     fn from(failure: Failure) -> Self {
+        if failure.is_denied() {
+            return Self::Refused(
+                "--primary-user has lost its right to read the watched keys: grant it again"
+                    .to_owned(),
+            );
+        }
         let reason = failure.reason().to_owned();
         if matches!(failure, Failure::Refused(_)) {
             Self::Refused(reason)

@@ -165,7 +165,7 @@ impl<'a> Follower<'a> {
             .await
             .unwrap_or(Ok(Vec::new()))?;
         let repeated = revisions.first().filter(|first| first.revision == held);
-        let is_same = repeated.map(|repeated| self.mirror().recognises(repeated));
+        let is_same = repeated.map(|repeated| self.mirror().recognises(repeated, &primary.scope));
         if is_same == Some(true) {
             self.accept(revisions).await;
             return Ok(reader);

@@ -11,6 +11,7 @@ use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::{Checkpoint, Source};
 use crate::pipeline::plan::{Origin, Update};
 use crate::pipeline::resolve::{Change, KeyMeta, Lease, Position, PrimaryState, Row, Value};
+use crate::pipeline::scope::Scope;
 
 const LEASES_PER_UPDATE: usize = 5_000;
 const USERS_PER_UPDATE: usize = 200;
@@ -73,9 +74,15 @@ impl Mirror {
         self.state.position().revision
     }
 
-    /// Whether these events of the last revision are the ones that led to the state.
-    pub(super) fn recognises(&self, revised: &Revised) -> bool {
-        let change = self.net_effect(&revised.events);
+    /// Whether these events of the last revision are the ones that led to the state. Keys out of
+    /// scope may be missing in it, if our user could not read them then.
+    pub(super) fn recognises(&self, revised: &Revised, scope: &Scope) -> bool {
+        let change = self.net_effect(
+            revised
+                .events
+                .iter()
+                .filter(|event| scope.contains(&event.key)),
+        );
         let is_same = [UNSEEN, revised.fingerprint()].contains(&self.fingerprint);
         is_same
             && change
@@ -144,15 +151,15 @@ impl Mirror {
         update
     }
 
-    pub(super) fn compact(&mut self, compact_revision: Revision) -> Update {
+    /// The next update carries it: one of its own could cost an aligned standby a revision.
+    pub(super) fn compact(&mut self, compact_revision: Revision) {
         self.state.restore_position(Position {
             compact_revision,
             ..self.state.position()
         });
-        self.update(Change::default())
     }
 
-    fn net_effect(&self, events: &[KeyValue]) -> Change {
+    fn net_effect<'a>(&self, events: impl IntoIterator<Item = &'a KeyValue>) -> Change {
         let mut change = Change::default();
         for event in events {
             if event.version == 0 {
@@ -223,10 +230,10 @@ mod tests {
     fn other_events_in_the_last_revision_are_not_recognised() {
         let mut mirror = mirror();
         mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
-        assert!(mirror.recognises(&revised(2, "a", Some("v"))));
+        assert!(mirror.recognises(&revised(2, "a", Some("v")), &Scope::all()));
         for (key, value) in [("a", Some("w")), ("a", None), ("b", Some("v")), ("b", None)] {
             assert!(
-                !mirror.recognises(&revised(2, key, value)),
+                !mirror.recognises(&revised(2, key, value), &Scope::all()),
                 "{key} {value:?}"
             );
         }

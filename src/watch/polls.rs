@@ -167,9 +167,7 @@ listed => (listed?, None),
         let compacted = primary
             .compact_revision(at.compact_revision, at.revision)
             .await?;
-        if compacted > at.compact_revision {
-            self.send(|mirror| vec![mirror.compact(compacted)]);
-        }
+        self.mirror().compact(compacted);
         Ok(None)
     }
 

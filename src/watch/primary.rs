@@ -1,7 +1,8 @@
 //! The watched cluster, and the reads that go with a watch. IO.
 
+use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse};
@@ -14,6 +15,8 @@ use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::Scope;
 
+const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
+
 /// Clones share one connection.
 #[derive(Clone)]
 pub struct Primary {
@@ -22,7 +25,8 @@ pub struct Primary {
     pub progress: watch::Sender<Progress>,
     /// The watch is closed when this much is received and not yet written.
     pub held_bytes_max: usize,
-    pub(super) client: Client,
+    client: Client,
+    pub(super) scope: Scope,
     /// All keys, or the least range around the scope for a user who may not read all.
     pub(super) range: KeyRange,
 }
@@ -56,6 +60,7 @@ impl Primary {
             progress: watch::Sender::default(),
             held_bytes_max: 256 << 20,
             client: client.clone(),
+            scope: scope.clone(),
             range,
         })
     }
@@ -102,6 +107,31 @@ impl Primary {
             });
         }
         Ok(Revision(about.revision))
+    }
+
+    /// Asks for the revision while no open watch does, so that the lag stays known, and a long
+    /// comparison is not taken for a primary out of reach.
+    pub async fn keep_contact(&self) -> Infallible {
+        let primary = self.beside();
+        loop {
+            tokio::time::sleep(CONTACT_EVERY).await;
+            if self
+                .progress
+                .borrow()
+                .heard
+                .is_some_and(|heard| heard.elapsed() < CONTACT_EVERY)
+            {
+                continue;
+            }
+            let asked = Instant::now();
+            match primary.head().await {
+                Ok(head) => self
+                    .progress
+                    .send_modify(|progress| progress.note_head(head, asked)),
+                // The watch reports a primary that does not answer.
+                Err(_) => primary.cluster.leave_endpoint(),
+            }
+        }
     }
 
     /// Opens a watch and closes it; the revision then.

@@ -64,6 +64,7 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             replica.checkpoint().source == Source::Raft && replica.checkpoint().index.0 > 0;
         let ending = tokio::select! {
             ending = Box::pin(stream.replicate(&mut replica)) => ending,
+            never = Box::pin(stream.primary.keep_contact()) => match never {},
             never = Box::pin(stream.show()) => match never {},
             never = Box::pin(stream.answer_commands(was_raft)) => match never {},
             never = Box::pin(turn.answer_promotions()) => match never {},
@@ -173,6 +174,8 @@ impl Stream<'_> {
         reader: Option<Reader>,
         users: &mut Users,
     ) -> ControlFlow<Ending, String> {
+        // No event ends a freeze, and a switch-over marks its own.
+        replica.checkpoint_mut().frozen = None;
         let mirror = Mirror::new(replica.state().clone(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
         let follower = Follower::new(&self.primary, self.options, mirror, updates);

@@ -204,6 +204,7 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     for _ in 0..10 {
         put_last(&primary.client().await?).await?;
     }
+    primary.client().await?.delete("last", None).await?;
     work(&primary, 2).await?;
     assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
     assert_aligned(&primary, &standby).await?;

@@ -129,7 +129,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
         let mut syncer = watching(&primary, &standby, &[prefix]).await?;
         work(&primary, 2).await?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 1);
-        says("check", both, &[], "not compared").await?;
+        says("check", both, &[], "needs role root there").await?;
         let mut root = primary.client().await?;
         let differences = key_differences(
             &read_keys(&root).await?.1,
