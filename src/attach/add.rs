@@ -8,7 +8,6 @@ use crate::etcd::ids::{MemberId, as_text};
 use crate::exit::{Exit, Fatal};
 use crate::peer::join::{self, Lookup};
 
-/// The new learner.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Added {
     #[serde(serialize_with = "as_text")]
@@ -77,9 +76,6 @@ impl Attaching {
     }
 
     /// Removes it again.
-    ///
-    /// # Errors
-    /// If the primary refuses.
     pub async fn take_back(&self, known: &Known, added: &Added) -> Result<(), Fatal> {
         let Some(open) = &known.open else {
             return Ok(());

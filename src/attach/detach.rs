@@ -14,7 +14,6 @@ use crate::tls::Target;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 
-/// Which learner is to be removed.
 #[derive(Clone, Debug)]
 pub struct Detaching {
     pub primary: Client,
@@ -24,7 +23,6 @@ pub struct Detaching {
     pub url: Option<String>,
 }
 
-/// The learner that was found.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Leftover {
     /// In hexadecimal.
@@ -40,9 +38,6 @@ pub struct Leftover {
 
 impl Detaching {
     /// Finds the learner; none if the primary has none.
-    ///
-    /// # Errors
-    /// If the primary does not answer, or what is named is no learner.
     pub async fn look(&self) -> Result<Option<Leftover>, Fatal> {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;

@@ -33,7 +33,6 @@ pub use detach::{Detaching, Leftover};
 pub use report::{Check, Outcome};
 pub use watch::look as look_for_watch;
 
-/// Which learner is to be added.
 #[derive(Clone, Debug)]
 pub struct Attaching {
     /// What `run` is told.
@@ -43,7 +42,6 @@ pub struct Attaching {
     pub replicas: Vec<String>,
 }
 
-/// What was found.
 pub struct Known {
     pub checks: Vec<Check>,
     primary: Option<Primary>,
@@ -100,7 +98,6 @@ impl Known {
         checks.all(|check| check.outcome != Outcome::Error)
     }
 
-    /// The primary.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.primary.as_ref().map(|primary| primary.cluster)

@@ -1,17 +1,14 @@
 //! What was looked at, what was found, and what to do about it. Pure.
 
-/// How it stands with one thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok,
     /// It works, and somebody may regret it.
     Warning,
-    /// It does not work.
     Error,
 }
 
-/// One thing that was looked at.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Check {
     /// In a word or two.
@@ -22,7 +19,6 @@ pub struct Check {
     pub remedy: Option<String>,
 }
 
-/// Everything that was looked at.
 pub(super) struct Report<'a> {
     checks: Vec<Check>,
     show: &'a mut dyn FnMut(&Check),
@@ -74,7 +70,6 @@ impl<'a> Report<'a> {
         self.checks.push(check);
     }
 
-    /// True if something is in the way.
     pub(super) fn has_errors(&self) -> bool {
         let mut checks = self.checks.iter();
         checks.any(|check| check.outcome == Outcome::Error)

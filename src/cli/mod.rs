@@ -102,9 +102,6 @@ fn command() -> Definition {
 }
 
 /// Parses the arguments and does what they say.
-///
-/// # Errors
-/// [`Fatal`], with the code to end with.
 pub fn main() -> Result<Exit, Fatal> {
     let Some(given) = parse::parse::<Cli>(command())? else {
         return Ok(Exit::Ok);

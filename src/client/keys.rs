@@ -26,9 +26,6 @@ pub struct Stored {
 
 impl Cluster {
     /// Asks who it is, linearizably, so an answer also shows that it has a quorum.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn about(&self) -> Result<About, Failure> {
         self.about_by(b"-").await
     }
@@ -89,9 +86,6 @@ impl Cluster {
 
     /// Reads keys, as the options say. An answer for one key may have any size, one for several
     /// 4 MiB: more is [`Failure::TooLarge`], and fewer keys will do.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn get(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
         self.ask(|to| {
             let options = options.clone();
@@ -101,9 +95,6 @@ impl Cluster {
     }
 
     /// The same where the answer is not bounded by the number of keys.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn get_large(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
         self.ask(|to| {
             let options = options.clone();
@@ -117,9 +108,6 @@ impl Cluster {
     }
 
     /// Reads one key, linearizably.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn read(&self, key: &[u8]) -> Result<Option<Stored>, Failure> {
         let mut answer = self.get_large(key, GetOptions::new()).await?;
         Ok(answer.take_kvs().into_iter().next().map(|kv| {
@@ -132,9 +120,6 @@ impl Cluster {
     }
 
     /// Sends a transaction that may be applied twice.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Failure> {
         self.ask(|to| async move {
             let kv = to.client.kv_client();
@@ -145,9 +130,6 @@ impl Cluster {
     }
 
     /// How many keys it has in these ranges, as the member says that answers.
-    ///
-    /// # Errors
-    /// As [`Cluster::ask`].
     pub async fn count(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
         let mut keys = 0;
         for range in ranges {
@@ -162,9 +144,6 @@ impl Cluster {
     }
 
     /// Its revision, and how many keys it has.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn size(&self) -> Result<(i64, i64), Fatal> {
         let everything = GetOptions::new().with_from_key().with_count_only();
         let answer = self.get(b"\0", everything).await;

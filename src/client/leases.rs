@@ -59,9 +59,6 @@ impl Cluster {
     }
 
     /// All leases that exist.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Failure> {
         let request = etcdpb::LeaseLeasesRequest {};
         let answer: PbLeaseLeasesResponse = self.ask_for(LEASES, &request).await?;
@@ -70,9 +67,6 @@ impl Cluster {
     }
 
     /// Looks at leases; None for one that does not exist.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub async fn look_at_leases(
         &self,
         leases: &[LeaseId],
@@ -126,9 +120,6 @@ impl Cluster {
     }
 
     /// Renews leases; the TTL of each, None for one that does not exist.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub async fn renew(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
         if leases.len() < MANY {
             return self.renew_on_one(leases).await;

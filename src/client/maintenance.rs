@@ -28,9 +28,6 @@ const DIGEST_PATIENCE: Duration = Duration::from_secs(600);
 
 impl Cluster {
     /// What the member at the endpoint in use says of itself.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
         let asked = self.ask(|to| async move { to.client.maintenance_client().status().await });
         let answer = asked.await;
@@ -38,9 +35,6 @@ impl Cluster {
     }
 
     /// How far its log is committed.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn index(&self) -> Result<RaftIndex, Fatal> {
         Ok(RaftIndex(self.status().await?.raft_index()))
     }
@@ -64,17 +58,11 @@ impl Cluster {
     }
 
     /// The raised alarms: the member of each, and its name.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Fatal> {
         self.alarms_asked_as(MemberId(0)).await
     }
 
     /// The same, with the names as text.
-    ///
-    /// # Errors
-    /// As [`Self::ask`].
     pub async fn alarm_names(&self) -> Result<Vec<(MemberId, String)>, Failure> {
         let alarms = self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None);
         let alarms = alarms.await?.into_iter();
@@ -84,9 +72,6 @@ impl Cluster {
     }
 
     /// The same, with an entry in the log that names this member.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn alarms_asked_as(
         &self,
         member: MemberId,
@@ -96,9 +81,6 @@ impl Cluster {
     }
 
     /// Raises or clears alarms of this member, one after the other.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn set_alarms(
         &self,
         action: AlarmAction,
@@ -159,9 +141,6 @@ impl Cluster {
     }
 
     /// Its members, ascending by id.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn member_list(&self) -> Result<Vec<Member>, Fatal> {
         let asked = self.ask(|to| async move { to.client.cluster_client().member_list().await });
         let listed = asked.await;
@@ -180,9 +159,6 @@ impl Cluster {
 
     /// Adds a learner with these peer URLs; its id, if the cluster says it. A lost answer is an
     /// error, and the learner may be there.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn add_learner(&self, urls: &[String]) -> Result<Option<MemberId>, Fatal> {
         let asked = self.call(|to| async move {
             let mut client = to.client.cluster_client();
@@ -195,9 +171,6 @@ impl Cluster {
     }
 
     /// Removes a member, unless somebody else has.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn remove_member(&self, member: MemberId) -> Result<(), Fatal> {
         let asked = self.call(|to| async move {
             let mut client = to.client.cluster_client();
@@ -212,9 +185,6 @@ impl Cluster {
 
     /// Fails unless our user may change its members, or there is no auth. Only a user with role
     /// root may list users.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn must_be_root(&self) -> Result<(), Fatal> {
         let asked = self.ask(|to| async move { to.client.auth_client().user_list().await });
         let listed = asked.await.map(drop);
@@ -222,9 +192,6 @@ impl Cluster {
     }
 
     /// Raises its raft index to `to`, unless more than `most` entries are missing.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn raise_index(&self, to: RaftIndex, most: u64) -> Result<RaftIndex, Fatal> {
         let mut now = self.index().await?;
         if to.0.saturating_sub(now.0) > most {
@@ -255,9 +222,6 @@ impl Cluster {
 
     /// A digest of all keys with their history, as the member at the endpoint in use has them at a
     /// revision. That member writes nothing meanwhile.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn digest(&self, revision: i64) -> Result<HashKvResponse, Fatal> {
         let failed = |why: &str| {
             let name = self.role().name;
@@ -275,9 +239,6 @@ impl Cluster {
     }
 
     /// Its leases, with what `read` makes of their TTLs in seconds and their keys.
-    ///
-    /// # Errors
-    /// [`Fatal`].
     pub async fn lease_table<T>(
         &self,
         read: impl Fn(i64, &[Vec<u8>]) -> T,

@@ -106,9 +106,6 @@ impl Members {
 
     /// The TTL in seconds that a lease was granted, as the first endpoint says that answers; none
     /// if there is no such lease.
-    ///
-    /// # Errors
-    /// The last failure, if no endpoint answers.
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
         let mut last = Failure::Unknown("no endpoint".to_owned());
         for member in &self.0 {

@@ -218,9 +218,6 @@ impl Cluster {
 
     /// Repeats a question, or what may be done twice, at one endpoint after the other until the
     /// patience ends.
-    ///
-    /// # Errors
-    /// The last failure.
     pub async fn ask<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
@@ -241,9 +238,6 @@ impl Cluster {
     }
 
     /// Sends a message as it is to a path such as `/etcdserverpb.Auth/UserAdd`, once.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
     pub async fn send<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Failure>
     where
         Q: Message + Clone + Send + Sync + 'static,
@@ -262,9 +256,6 @@ impl Cluster {
     }
 
     /// One attempt on a connection that is shared with others of the same kind.
-    ///
-    /// # Errors
-    /// As [`Self::call`], without a login.
     pub async fn attempt<T>(
         &self,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
@@ -287,9 +278,6 @@ impl Cluster {
     }
 
     /// A connection to the endpoint in use, with a login that is not about to run out.
-    ///
-    /// # Errors
-    /// If there is none, or the cluster does not let us in.
     pub async fn connection(&self) -> Result<Connection, Failure> {
         let connection = self.link().await?;
         if self.session.is_login_due() {
@@ -299,9 +287,6 @@ impl Cluster {
     }
 
     /// The same without a login, which a member without a quorum does not give.
-    ///
-    /// # Errors
-    /// If the endpoint cannot be used.
     pub async fn link(&self) -> Result<Connection, Failure> {
         let known = self.place().connection.clone();
         if let Some(connection) = known {
@@ -324,9 +309,6 @@ impl Cluster {
     }
 
     /// Gets a new token.
-    ///
-    /// # Errors
-    /// If the cluster does not answer, or refuses user or password.
     pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Failure> {
         let log_in = async {
             let login = self.session.log_in(connection).await;

@@ -183,9 +183,6 @@ impl Client {
     }
 
     /// The cluster for a command, once it answers.
-    ///
-    /// # Errors
-    /// If it does not, or does not let us in.
     pub async fn connect(&self, role: Role) -> Result<Cluster, Fatal> {
         self.cluster(role, PATIENCE).connected().await
     }
@@ -199,9 +196,6 @@ impl Client {
 
 impl StandbyArgs {
     /// Checks the options, and reads the files that they name.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub fn check(self) -> Result<Client, Error> {
         let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
         let client = Parts {
@@ -232,9 +226,6 @@ impl StandbyArgs {
 
 impl PrimaryArgs {
     /// None without a URL.
-    ///
-    /// # Errors
-    /// [`Error`].
     pub fn check(self, min_version: MinVersion) -> Result<Option<Client>, Error> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
         if endpoints.is_empty() {

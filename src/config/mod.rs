@@ -303,9 +303,6 @@ pub enum LogFormat {
 
 impl RunArgs {
     /// Checks everything.
-    ///
-    /// # Errors
-    /// [`Error`], for the first option that is wrong.
     pub fn check(self) -> Result<Config, Error> {
         let min_version = self.standby.min_version();
         let standby = self.standby.check()?;

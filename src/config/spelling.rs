@@ -67,9 +67,6 @@ pub fn unknown_variables(program: &Command) -> Vec<String> {
 }
 
 /// Refuses a misspelt variable of the subcommand that was chosen.
-///
-/// # Errors
-/// [`Error::Misspelt`].
 pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Error> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Ok(());

@@ -146,10 +146,6 @@ const REVISIONS: &[(&str, Revisions)] = &[("same", Revisions::Same), ("any", Rev
 
 impl StreamArgs {
     /// How `standby` is written.
-    ///
-    /// # Errors
-    /// [`Error::Value`] for a prefix that is none, [`Error::Scope`] for several that contradict
-    /// each other.
     pub fn check(self, standby: &Client) -> Result<replica::Options, Error> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let mode = if self.shared {

@@ -72,9 +72,6 @@ fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
 }
 
 /// A duration from zero to a year.
-///
-/// # Errors
-/// How to write one.
 pub fn period(text: &str) -> Result<Duration, String> {
     duration(text, 366)
 }

@@ -41,9 +41,6 @@ use process::Process;
 
 /// Runs until `stop` or an end that needs no person, and returns the exit code. What it does is
 /// shown on `board`.
-///
-/// # Errors
-/// [`Fatal`] for whatever prevents the stream from beginning.
 pub async fn run(
     config: Config,
     board: Arc<Board>,

@@ -21,7 +21,6 @@ use crate::status::{Board, Phase};
 /// How long the lock is free for others, if we cannot make use of it.
 const ASIDE: Duration = Duration::from_secs(1);
 
-/// How a turn ended.
 pub(super) enum Over {
     Process(Exit),
     /// Another replica has the lock, or may have it.

@@ -7,7 +7,6 @@ use super::page::Page;
 /// What is shorter than that is not worth a line.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What was said last.
 #[derive(Debug, Default)]
 pub(super) struct Announced {
     in_sync: bool,
@@ -15,7 +14,6 @@ pub(super) struct Announced {
     lost: Option<Instant>,
 }
 
-/// What there is to say.
 #[derive(Debug, PartialEq, Eq)]
 enum News {
     InSync,

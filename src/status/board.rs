@@ -18,7 +18,6 @@ use crate::peer::stats::Channel;
 use crate::replica::{self, Proof};
 use crate::tls::Tls;
 
-/// What the process is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Another replica has the lock; which one.
@@ -27,18 +26,14 @@ pub enum Phase {
     Joining(String),
     /// Asking the standby what it holds; what it waits for.
     Contacting(String),
-    /// Following the primary.
     Streaming,
     /// Installing a snapshot, or waiting for one; what it waits for.
     Installing(Option<String>),
-    /// Halted for good.
     Halted(Halt),
 }
 
-/// Who takes part.
 #[derive(Clone, Debug)]
 pub struct Joined {
-    /// The primary.
     pub primary: ClusterId,
     /// We, in the primary.
     pub member: MemberId,
@@ -49,7 +44,6 @@ pub struct Joined {
 /// One place for everything; each field has one writer.
 #[derive(Debug)]
 pub struct Board {
-    /// The stream's name.
     pub stream: String,
     /// Which keys it replicates, as options say it.
     pub scope: String,
@@ -59,13 +53,10 @@ pub struct Board {
     pub commands: Commands,
     /// What protects its links.
     pub protected: Vec<Tls>,
-    /// What happened last.
     pub events: Events,
     /// How often all keys of the standby are to be checked, if ever.
     pub check_every: Option<Duration>,
-    /// When the process started.
     pub started: Instant,
-    /// What the process is doing.
     pub phase: watch::Sender<Phase>,
     /// Why this replica could not take over from the one that writes, if the primary says so.
     pub barred: watch::Sender<Option<String>>,
@@ -76,21 +67,17 @@ pub struct Board {
     pub source_name: &'static str,
     /// The report of any source but the learner.
     pub source: watch::Sender<SourceView>,
-    /// The learner's figures.
     pub learner: watch::Sender<learner::LearnerView>,
-    /// The way to the standby.
     pub replica: replica::Shown,
     /// Whether the primary's revisions are those of the standby; none if its client URLs are not
     /// known.
     pub proof: watch::Sender<Option<Proof>>,
     /// How many keys are in scope.
     pub(super) scope_keys: watch::Sender<KeysPage>,
-    /// How fast the primary writes.
     pace: Mutex<Pace>,
 }
 
 impl Board {
-    /// An empty board.
     #[must_use]
     pub fn new(stream: &str, scope: String, protected: Vec<Tls>) -> Self {
         Self {

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::tls::Tls;
 
-/// A protected link.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CertificatesPage {
     /// `peer`, `standby`, `primary` or `status`.

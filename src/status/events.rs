@@ -23,7 +23,6 @@ struct Happened {
     times: u32,
 }
 
-/// An event, as it is shown.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventPage {
     /// When it happened last, such as `2026-01-31T03:12:09Z`.

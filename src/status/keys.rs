@@ -15,7 +15,6 @@ use crate::client::Cluster;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::scope::Scope;
 
-/// How many keys are in scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage {
     /// None where --primary-endpoints is missing, or nobody answers there.

@@ -56,7 +56,6 @@ impl RevisionPage {
 }
 
 impl Page {
-    /// Reads the board.
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
         let phase = board.phase.borrow().clone();

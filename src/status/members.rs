@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::board::Joined;
 use crate::etcd::ids::MemberId;
 
-/// A member of the primary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MemberPage {
     /// In hexadecimal.

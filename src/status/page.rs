@@ -14,12 +14,9 @@ use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
 
-/// Everything that there is to show.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
-    /// Version of the program.
     pub version: String,
-    /// The stream's name.
     pub stream: String,
     #[serde(default)]
     pub source: SourcePage,
@@ -32,7 +29,6 @@ pub struct Page {
     pub phase: String,
     /// What is waited for while waiting, joining or contacting.
     pub waiting_for: Option<String>,
-    /// Why the stream halted.
     pub halted: Option<HaltedPage>,
     /// Why this process cannot do its job; none if it can.
     pub not_ready: Option<String>,
@@ -45,7 +41,6 @@ pub struct Page {
     /// When this was written, in seconds since 1970 by the clock of the process.
     #[serde(default)]
     pub unix_time: f64,
-    /// Seconds since the process started.
     pub uptime_seconds: f64,
     /// Cluster of the primary, in hexadecimal.
     pub primary_cluster_id: Option<String>,
@@ -66,7 +61,6 @@ pub struct Page {
     pub is_voter: bool,
     /// True if the primary is frozen for a switch-over.
     pub is_frozen: bool,
-    /// Indexes of the primary's log.
     pub raft: RaftPage,
     /// How far the standby is behind. Only version 0.1.0 has none, where it cannot tell.
     pub lag: Option<LagPage>,
@@ -76,11 +70,8 @@ pub struct Page {
     /// How long the primary's log would wait for this process; none where that cannot be told.
     #[serde(default)]
     pub headroom: Option<HeadroomPage>,
-    /// Revisions of both keyspaces.
     pub revision: RevisionPage,
-    /// Batches written to the standby.
     pub batches: BatchesPage,
-    /// Entries by kind.
     pub entries: BTreeMap<String, Tally>,
     /// Indexes of entries on which members of the primary may disagree. The standby holds what
     /// most of them did; compare the members.
@@ -98,7 +89,6 @@ pub struct Page {
     pub leases: LeasesPage,
     /// The latest snapshot that was received.
     pub snapshot: Option<SnapshotPage>,
-    /// Memory and messages.
     pub transport: TransportPage,
     /// Why the standby does not take a batch, if it does not.
     pub standby_trouble: Option<String>,
@@ -109,7 +99,6 @@ pub struct Page {
     pub events: Vec<EventPage>,
 }
 
-/// How far the standby is behind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LagPage {
     /// Entries committed in the primary that the standby lacks, as far as we know.
@@ -168,19 +157,15 @@ pub struct CheckPage {
     pub seconds_ago: f64,
 }
 
-/// Why the stream halted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HaltedPage {
     /// What happened, where, and the remedy.
     pub reason: String,
-    /// The code with which the process will end.
     pub exit_code: u8,
 }
 
-/// Indexes of the primary's log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RaftPage {
-    /// Last index received.
     pub received: u64,
     /// Last index committed and held here.
     pub committed: u64,
@@ -195,7 +180,6 @@ pub struct RaftPage {
     pub covered: u64,
     /// Highest index acknowledged to a leader.
     pub acknowledged: u64,
-    /// The current term.
     pub term: u64,
     /// The leader's member id, in hexadecimal.
     pub leader: Option<String>,
@@ -205,7 +189,6 @@ pub struct RaftPage {
     pub primary_index: Option<u64>,
 }
 
-/// Revisions of both keyspaces.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RevisionPage {
     /// The primary's, at the durable index.
@@ -228,20 +211,16 @@ pub struct RevisionPage {
     pub merged: Option<[i64; 2]>,
 }
 
-/// Batches written to the standby.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BatchesPage {
-    /// How many were written.
     pub written: u64,
     /// Transactions sent for them.
     pub attempts: u64,
-    /// The last one.
     pub last: BatchPage,
     /// The largest value of each figure.
     pub largest: BatchPage,
 }
 
-/// Figures of a batch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BatchPage {
     /// Entries of the primary.
@@ -254,12 +233,9 @@ pub struct BatchPage {
     pub txn_seconds: f64,
 }
 
-/// The primary's state that is held in memory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StatePage {
-    /// Live keys.
     pub keys: usize,
-    /// Leases.
     pub leases: usize,
     /// Entries that wait to be worked out.
     pub queued_entries: usize,
@@ -267,7 +243,6 @@ pub struct StatePage {
     pub ledger_bytes: u64,
 }
 
-/// Memory and messages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransportPage {
     /// Bytes received and not yet in the standby.
@@ -278,7 +253,6 @@ pub struct TransportPage {
     pub streams_dialled: u64,
     /// Streams that members read from us.
     pub streams_served: u64,
-    /// Rejects sent to a leader.
     pub rejects_sent: u64,
     /// Appends given up for want of memory.
     pub appends_dropped: u64,

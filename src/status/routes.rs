@@ -49,9 +49,6 @@ impl Shown {
 }
 
 /// Serves the board on a thread and a runtime of its own, until the process ends.
-///
-/// # Errors
-/// If the names of the metrics are taken, or the thread cannot be started.
 pub fn serve(
     listener: TcpListener,
     tls: Option<Tls>,

@@ -23,15 +23,11 @@ pub struct SnapshotPage {
     pub received_bytes_per_second: u64,
     /// Live keys in it, once it is read.
     pub keys: usize,
-    /// Keys that were compared so far.
     pub keys_compared: usize,
-    /// Keys that were written.
     pub puts: usize,
-    /// Keys that were deleted.
     pub deletes: usize,
     /// Keys of which only the revisions were new.
     pub same_value: usize,
-    /// Bytes of values written.
     pub value_bytes: u64,
     /// Seconds since the transfer, or the installation, began.
     pub seconds: f64,

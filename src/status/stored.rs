@@ -64,9 +64,6 @@ pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
 }
 
 /// All streams of a standby.
-///
-/// # Errors
-/// If the standby does not answer, or refuses.
 pub async fn stored_streams(standby: &Cluster) -> Result<Vec<StoredStream>, Failure> {
     let mut streams = Vec::new();
     for name in stream_names(standby).await? {

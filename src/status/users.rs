@@ -4,16 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::AuthView;
 
-/// Users and roles of the standby.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UsersPage {
-    /// Whether the standby checks requests.
     pub auth_enabled: bool,
     /// Why it does not yet, though the primary does.
     pub enable_pending: Option<String>,
     /// How many users it has, ours among them.
     pub users: usize,
-    /// How many roles it has.
     pub roles: usize,
     /// Users that cannot log in there as they can on the primary.
     pub not_carried: Vec<NotCarriedPage>,
@@ -26,16 +23,13 @@ pub struct UsersPage {
 /// A user whose password the standby lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotCarriedPage {
-    /// Its name.
     pub user: String,
-    /// Why not.
     pub why: String,
 }
 
 /// A permission that the standby lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermissionPage {
-    /// The role.
     pub role: String,
     /// The key, escaped.
     pub key: String,

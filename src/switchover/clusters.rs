@@ -24,7 +24,6 @@ pub struct Clusters {
     pub stream: String,
     /// The primary, as far as it may still answer.
     pub primary: Option<Client>,
-    /// What else is left of it.
     pub remains: Remains,
     /// Go on though the primary takes writes.
     pub force: bool,
@@ -53,7 +52,6 @@ impl Clusters {
         }
     }
 
-    /// A way to the standby.
     pub(super) async fn standby(&self) -> Result<(Etcd, ClusterId), Failure> {
         let (_, standby, cluster) = self.let_in().await?;
         Ok((standby, cluster))
@@ -185,7 +183,6 @@ impl Clusters {
         }
     }
 
-    /// A promotion that was begun.
     pub(super) async fn promotion(
         &self,
         standby: &mut Etcd,

@@ -32,9 +32,6 @@ const REMEDY: &str = "stop that member and name its disk with --data-dir, or pro
 
 /// Writes everything to the standby that it lacks and that can be had; how many entries
 /// that were.
-///
-/// # Errors
-/// If entries are missing that a member has and does not give, or files cannot be read.
 pub(super) async fn drain(
     clusters: &Clusters,
     known: &Known,

@@ -40,9 +40,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
 
 /// Promotes a copy of the standby. Neither the standby nor the primary is changed.
-///
-/// # Errors
-/// [`Fatal`] for whatever would keep a promotion from succeeding, or the copy from running.
 pub async fn drill(
     clusters: &Clusters,
     place: &Place,

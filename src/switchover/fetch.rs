@@ -43,7 +43,6 @@ struct Around {
     term: Option<(RaftIndex, Term)>,
 }
 
-/// What a member says of itself.
 struct View {
     cluster: ClusterId,
     member: MemberId,
@@ -218,7 +217,6 @@ impl Origin {
         Err(Fatal::new(Exit::Failed, message))
     }
 
-    /// Voters and learners.
     pub(super) fn conf_state(&self, contents: &Contents) -> (Vec<MemberId>, Vec<MemberId>) {
         self.told().unwrap_or_else(|| contents.conf_state())
     }
@@ -246,7 +244,6 @@ impl Origin {
         })
     }
 
-    /// The members that vote.
     pub(super) fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
         let around = self.around.as_ref().map(|around| &around.members);
         let members = around.unwrap_or(&contents.cluster.members).iter();

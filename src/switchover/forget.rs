@@ -14,9 +14,6 @@ use crate::replica::standby::{Auth as _, Etcd, Guard};
 
 /// Removes the stream's records and our user. Without them the old primary cannot be made a
 /// standby by what differs.
-///
-/// # Errors
-/// If the stream goes on, or its promotion is not finished.
 pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
     let (client, mut standby, _) = clusters.let_in().await?;

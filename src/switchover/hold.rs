@@ -35,9 +35,6 @@ async fn renew(clusters: &Clusters, kept: &Kept) {
 
 /// Renews the leases that the primary had, in the cluster that took its place, for so long.
 /// Those of clients that are gone end later by that. How many are left.
-///
-/// # Errors
-/// If it was not promoted, or its records cannot be read.
 pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, Fatal> {
     let until = Instant::now() + time;
     let (mut standby, _) = clusters.standby().await?;

@@ -9,9 +9,6 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 
 /// Finds out what there is to promote. Changes nothing.
-///
-/// # Errors
-/// If there is nothing, or it must not be promoted as it is.
 pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;

@@ -21,7 +21,6 @@ use crate::etcd::pb::etcdpb;
 use crate::exit::{Exit, Fatal};
 use crate::replica::standby::{Etcd, read_users};
 
-/// What one member holds.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {
     /// In hexadecimal.
@@ -38,7 +37,6 @@ pub struct Member {
     pub users_digest: Option<u64>,
 }
 
-/// What was compared.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Report {
     /// All digests are of this revision.
@@ -49,7 +47,6 @@ pub struct Report {
     pub verdict: Verdict,
 }
 
-/// Which members are off.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -99,9 +96,6 @@ impl Peer {
 }
 
 /// Compares all voters of a cluster, also those that `primary` does not name.
-///
-/// # Errors
-/// If none answers, or it is compacted faster than it can be read.
 pub async fn compare(primary: &Client) -> Result<Report, Fatal> {
     let (peers, unreachable) = Box::pin(peers(primary)).await?;
     let voters = peers.len() + unreachable.len();

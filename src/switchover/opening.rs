@@ -10,7 +10,6 @@ use crate::ledger::checkpoint::{Promotion, Step};
 use crate::replica::standby::{Auth, Leases, Standby};
 use crate::replica::{Attached, Promoting};
 
-/// What became of it.
 #[derive(Debug)]
 pub struct Opened {
     /// Our user of the promoted cluster, if auth is enabled.

@@ -164,7 +164,6 @@ pub(super) async fn take(
     Ok(replica)
 }
 
-/// What clients leave behind on the primary.
 fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening::Primary {
     let (revision, is_frozen) = (held.revision.0, held.frozen.is_some());
     let seen = known.primary.revision().unwrap_or_default().max(revision);

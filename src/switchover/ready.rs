@@ -57,9 +57,6 @@ pub enum Course {
 }
 
 /// Makes sure that the primary can be frozen, and that the standby follows it.
-///
-/// # Errors
-/// If not, with the remedy.
 pub async fn ready_to_switch(clusters: &Clusters, known: &Known) -> Result<Course, Fatal> {
     if known.promotion.is_some() {
         return Ok(Course::Exact);
@@ -207,9 +204,6 @@ async fn owed(clusters: &Clusters, standby: &mut Etcd) -> Result<i64, Fatal> {
 }
 
 /// What a switch-over would mean for clients now, and which users could not log in.
-///
-/// # Errors
-/// If the standby cannot be read.
 pub async fn clients(
     clusters: &Clusters,
     course: Course,

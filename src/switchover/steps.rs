@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-/// A step that is done.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Done {
     pub what: String,

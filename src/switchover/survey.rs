@@ -22,7 +22,6 @@ use crate::pipeline::freeze;
 /// How long a member may take. A linearizable read without a quorum takes longer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What one member answered.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Answer {
     /// None if it does not let us in.
@@ -31,7 +30,6 @@ pub struct Answer {
     pub has_quorum: bool,
 }
 
-/// What a member says of itself.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Status {
     pub cluster: ClusterId,
@@ -91,13 +89,11 @@ impl Survey {
         self.answers().filter_map(|answer| answer.status.as_ref())
     }
 
-    /// True if a majority of the primary answers.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.answers().any(|answer| answer.has_quorum)
     }
 
-    /// True if the primary takes writes.
     #[must_use]
     pub fn takes_writes(&self) -> bool {
         let mut answers = self.answers();

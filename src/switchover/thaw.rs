@@ -37,9 +37,6 @@ pub(super) struct Thawing {
 
 /// Keeps others from opening the standby, unless it is fenced already: that is to be looked at
 /// next.
-///
-/// # Errors
-/// If the standby does not answer, or somebody else does the same for long.
 pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let lease = thaw_of(&clusters.stream);
@@ -64,9 +61,6 @@ pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> 
 }
 
 /// Waits until nobody thaws the primary who may not have seen that the standby is fenced.
-///
-/// # Errors
-/// If the standby refuses us, or does not answer for long.
 pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let patience = Instant::now() + ANSWERS_WITHIN;

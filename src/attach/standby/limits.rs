@@ -29,7 +29,6 @@ const OVERHEAD_BYTES: u64 = 512 << 10;
 /// Longer ones are not tried: more memory than any member should need for one.
 const TRIED_BYTES_MAX: u64 = 1 << 30;
 
-/// What a member takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) name: String,

@@ -17,7 +17,6 @@ pub(super) struct NotListed<'a> {
     pub(super) stream: &'a str,
     /// The primary's, if that is known.
     pub(super) release: Option<Version>,
-    /// How the primary is reached.
     pub(super) primary: &'a Reached,
     /// Whether another replica has the lock. The learner must keep its URL then.
     pub(super) is_waiting: bool,

@@ -22,7 +22,6 @@ pub(super) struct Release {
     pub(super) rules: Rules,
 }
 
-/// Where members are asked.
 #[derive(Clone, Debug)]
 pub(super) struct Asking {
     pub(super) transport: Transport,
@@ -42,7 +41,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWERS_MAX: usize = 1_000;
 
 impl Release {
-    /// What was found when we joined.
     pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
             let message = "no member of the primary says which release of etcd it runs";

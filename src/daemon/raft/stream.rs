@@ -45,7 +45,6 @@ pub(super) struct Source {
 }
 
 impl App {
-    /// Streams until the end.
     pub(super) async fn stream(
         &self,
         session: &mut Session,
@@ -243,7 +242,6 @@ impl App {
     }
 }
 
-/// The primary's members at a checkpoint.
 fn members(checkpoint: &Checkpoint) -> ConfState {
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     ConfState::from((ids(&checkpoint.voters), ids(&checkpoint.learners)))

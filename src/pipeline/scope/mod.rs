@@ -59,9 +59,6 @@ struct Part {
 
 impl Scope {
     /// The scope that these prefixes mean.
-    ///
-    /// # Errors
-    /// [`Error`] for whatever cannot be meant like that.
     pub fn new(prefixes: Prefixes) -> Result<Self, Error> {
         prefixes.check()?;
         let keys = prefixes.keys()?;

@@ -9,7 +9,6 @@ use super::check::starting_with;
 use super::text;
 use crate::etcd::range::KeyRange;
 
-/// What a person asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prefixes {
     /// Keys that begin with one of these are replicated; if there is none, every key is.
@@ -62,9 +61,6 @@ pub(super) const EXCLUDE: &str = "exclude-prefix";
 pub(super) const REWRITE: &str = "rewrite-prefix";
 
 /// Reads the texts of the three options.
-///
-/// # Errors
-/// The option, the text, and what is wrong with it.
 pub fn parse(
     include: &[String],
     exclude: &[String],

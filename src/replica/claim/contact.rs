@@ -7,22 +7,18 @@ use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::replica::read_record;
 use crate::replica::standby::{About, Guard, Standby};
 
-/// What was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
     /// The guard of the writer's first transaction.
     pub guard: Guard,
     /// The checkpoint of this stream, if it has one.
     pub checkpoint: Option<Checkpoint>,
-    /// The standby's cluster.
     pub cluster: ClusterId,
-    /// The standby's revision.
     pub revision: i64,
     /// Its `--max-txn-ops`.
     pub txn_ops_max: usize,
 }
 
-/// How many foreign keys are shown.
 const KEYS_SHOWN: usize = 3;
 
 /// Asks a standby everything that must be known before the first write. Writes nothing.

@@ -16,29 +16,23 @@ use crate::replica::standby::Failure;
 /// What a process is about to do with a standby.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim<'a> {
-    /// The stream's name.
     pub stream: &'a str,
-    /// The primary.
     pub primary: ClusterId,
     /// Which keys of the standby are to be the stream's.
     pub scope: &'a Scope,
 }
 
-/// Why a stream must not write to a standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContactError {
     /// It cannot be reached, or has no quorum; waiting may help.
     #[error("ask the standby: {0}")]
     Unreachable(Failure),
-    /// It refuses us.
     #[error("ask the standby: {0}")]
     Refused(Failure),
-    /// It is the primary.
     #[error(
         "primary and standby are the same cluster {0}: --standby-endpoints must name another one"
     )]
     SameCluster(ClusterId),
-    /// It holds keys and no checkpoint.
     #[error(
         "the standby {cluster} holds keys ({}) and no checkpoint of stream {stream:?}. Are the two \
          sides exchanged, and is this your primary? Then exchange the URLs of --standby-endpoints and \
@@ -50,12 +44,10 @@ pub enum ContactError {
     NotEmpty {
         /// The standby.
         cluster: ClusterId,
-        /// The stream's name.
         stream: String,
         /// Some of the keys.
         keys: Vec<Bytes>,
     },
-    /// It was promoted.
     #[error(
         "the standby {cluster} was promoted at index {index} of {primary}: it is a primary now, and \
          stream {stream:?} has ended; to follow it, name it as the primary of another standby"
@@ -78,11 +70,8 @@ pub enum ContactError {
          {expected}: use another --stream and an empty standby, or name the right primary"
     )]
     OtherPrimary {
-        /// The stream's name.
         stream: String,
-        /// What the checkpoint says.
         found: ClusterId,
-        /// The primary.
         expected: ClusterId,
     },
     /// The checkpoint was made with other prefixes.
@@ -92,14 +81,10 @@ pub enum ContactError {
          or use another --stream, for which the standby must not hold keys in scope yet"
     )]
     OtherScope {
-        /// The stream's name.
         stream: String,
-        /// What the checkpoint says.
         found: String,
-        /// What this process was told.
         expected: String,
     },
-    /// Another stream has some of the keys.
     #[error(
         "stream {other:?} writes to the same keys of the standby ({}) as stream {stream:?} is \
          to: did you mean `--stream {other}`? If not, give them scopes that do not meet there \
@@ -111,9 +96,7 @@ pub enum ContactError {
         reserved::stream_prefix(.other)
     )]
     OtherStream {
-        /// The stream's name.
         stream: String,
-        /// The name of the other one.
         other: String,
         /// Some keys of both.
         shared: KeyRange,
@@ -131,15 +114,12 @@ pub enum ContactError {
         /// How many can be looked at.
         most: usize,
     },
-    /// The checkpoint cannot be read.
     #[error(
         "read the checkpoint of stream {stream:?}: {why}; {}",
         if_unreadable(.stream)
     )]
     Unreadable {
-        /// The stream's name.
         stream: String,
-        /// Why not.
         why: checkpoint::Error,
     },
     /// The checkpoint of another stream has a scope that is none.
@@ -149,12 +129,7 @@ pub enum ContactError {
          `etcdctl del --prefix -- {}`",
         reserved::stream_prefix(.stream)
     )]
-    UnreadableScope {
-        /// The stream's name.
-        stream: String,
-        /// What is wrong.
-        why: scope::Error,
-    },
+    UnreadableScope { stream: String, why: scope::Error },
 }
 
 impl ContactError {

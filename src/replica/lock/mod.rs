@@ -36,7 +36,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Time between two attempts to renew ours.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
-/// Which lock is wanted, and by whom.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub stream: String,
@@ -61,7 +60,6 @@ pub enum Shortcut {
     None,
 }
 
-/// What a replica without the lock waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
     /// An answer of the standby.
@@ -138,7 +136,6 @@ impl<S: Standby + Leases> Lock<S> {
         }
     }
 
-    /// The standby as the lock is held there.
     #[must_use]
     pub fn standby(&self) -> &S {
         &self.standby

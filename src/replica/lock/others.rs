@@ -17,7 +17,6 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// Two replicas that see the end of a third one do not reach for its lock at the same moment.
 const JITTER_MS: u64 = 200;
 
-/// What is known of them.
 #[derive(Debug, Default)]
 pub(super) struct Others {
     /// To the one that listens, and since when. The system closes it when that process ends,

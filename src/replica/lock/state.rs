@@ -31,7 +31,6 @@ pub(super) struct Held {
     ttl: Duration,
 }
 
-/// Why a lock is not ours any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lost {
     #[error("the standby did not renew it within {0:?}")]
@@ -111,7 +110,6 @@ pub(super) struct Line {
 /// replicas: they are faster if they run.
 const LOOKS_FOR_OURS: u32 = 5;
 
-/// What to do next about the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Take,

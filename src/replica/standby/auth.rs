@@ -9,13 +9,11 @@ use crate::pipeline::resolve::Permission;
 /// The part of etcd's client API that is about users, roles and permissions. Each call is one
 /// attempt with a deadline; the caller decides what to do about a failure.
 pub trait Auth: Send {
-    /// Whether requests are checked.
     fn is_auth_enabled(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     /// Whether the hash of a password can be set: whether all members run 3.5 or later.
     fn takes_hashes(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
-    /// The names of all users.
     fn users(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
     /// The roles of each of these users, none for one that is not there.
@@ -24,7 +22,6 @@ pub trait Auth: Send {
         users: &[String],
     ) -> impl Future<Output = Result<Vec<Option<Vec<String>>>, Failure>> + Send;
 
-    /// The names of all roles.
     fn roles(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
     /// The permissions of each of these roles in the order in which they are stored, none for one
@@ -50,9 +47,6 @@ pub trait Auth: Send {
 }
 
 /// Reads everything.
-///
-/// # Errors
-/// The first failure.
 pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     Ok(Store {
         enabled: standby.is_auth_enabled().await?,
@@ -62,9 +56,6 @@ pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
 }
 
 /// Reads users and roles by requests that every release of etcd knows.
-///
-/// # Errors
-/// The first failure.
 pub async fn read_users<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     let mut store = Store::default();
     let users = standby.users().await?;

@@ -28,7 +28,6 @@ use crate::pipeline::scope::Scope;
 /// One transaction: if the guard holds, the record and all writes, else nothing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
-    /// What must hold.
     pub guard: Guard,
     /// The key of the record, which the guard looks at.
     pub checkpoint_key: Bytes,
@@ -56,7 +55,6 @@ impl Transaction {
     }
 }
 
-/// The condition of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
     /// The checkpoint was last written in this revision of the standby.
@@ -69,7 +67,6 @@ pub enum Guard {
     NoRecord,
 }
 
-/// What the standby answered to a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// Applied, in this revision.
@@ -78,16 +75,12 @@ pub enum Answer {
     GuardFailed,
 }
 
-/// A key with what is stored under it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
-    /// The key.
     pub key: Bytes,
-    /// Its value.
     pub value: Bytes,
     /// The lease that it is attached to, 0 for none.
     pub lease: LeaseId,
-    /// The revision that created it.
     pub created: Revision,
 }
 

@@ -20,7 +20,6 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// From the beginning of `range`.
     #[must_use]
     pub fn new(range: KeyRange) -> Self {
         Self {
@@ -37,9 +36,6 @@ impl Pages {
 
     /// The next keys with their values; empty at the end. After a failure the same page can be
     /// asked for again, and will be smaller.
-    ///
-    /// # Errors
-    /// [`Failure`] as the standby has it.
     pub async fn next<S: Standby>(&mut self, standby: &mut S) -> Result<Vec<KeyValue>, Failure> {
         let Some(range) = self.rest.clone() else {
             return Ok(Vec::new());
@@ -74,9 +70,6 @@ impl Pages {
 
 /// Reads the revisions that created a key and wrote it last, of all keys in these ranges; `each`
 /// hears them in order.
-///
-/// # Errors
-/// [`Failure`] as the standby has it.
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
     ranges: &[KeyRange],

@@ -33,7 +33,6 @@ pub struct Found {
     pub(super) task: Task,
 }
 
-/// What is left to do.
 #[derive(Debug)]
 pub(super) enum Task {
     /// Nothing: it is a standby, and here is its checkpoint.
@@ -51,7 +50,6 @@ pub(super) struct Held {
     pub(super) checkpoint: Checkpoint,
 }
 
-/// The clusters, and who they are.
 struct Both {
     old: Cluster,
     old_keys: Etcd,
@@ -75,9 +73,6 @@ impl Found {
 impl Options {
     /// Finds out what only the old primary has, and saves that. Nobody can change it from then on,
     /// unless `is_dry`: then nothing is changed or kept.
-    ///
-    /// # Errors
-    /// If these are not an old primary and the cluster that took its place.
     pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<Found, Fatal> {
         let mut both = Box::pin(self.both()).await?;
         let record = self.promotion(&mut both).await?;

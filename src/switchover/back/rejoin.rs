@@ -23,7 +23,6 @@ use crate::replica::{Rejoining, Shown, take_user_back};
 use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
-/// What came of it.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Report {
     pub stream: String,

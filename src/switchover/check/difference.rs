@@ -10,7 +10,6 @@ use crate::pipeline::resolve::KeyMeta;
 use crate::replica::compare::{self, Found};
 use crate::replica::standby::KeyValue;
 
-/// How a key differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -29,7 +28,6 @@ pub enum Kind {
 /// Examples of each kind.
 const EXAMPLES_MAX: usize = 10;
 
-/// Differences by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Differences(BTreeMap<Kind, Listed>);
 

@@ -36,7 +36,6 @@ use crate::replica::standby::shared::Copies;
 use crate::replica::{Known, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
 
-/// What to compare.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub standby: Client,
@@ -48,7 +47,6 @@ pub struct Options {
     pub bytes_per_second_max: Option<u64>,
 }
 
-/// What was compared, and what differs.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Report {
     pub keys: u64,
@@ -78,7 +76,6 @@ pub struct Report {
     quiet: Option<state::Quiet>,
 }
 
-/// What a repair had to do.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Repaired {
     /// Who wrote.
@@ -118,9 +115,6 @@ impl Report {
 impl Options {
     /// Compares all keys in the stream's scope, leases, users and roles; `show` hears how far it
     /// is.
-    ///
-    /// # Errors
-    /// If one side cannot be read, or the standby is not at one state of the primary.
     pub async fn check(&self, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
         Box::pin(self.check_after(None, show)).await
     }
@@ -170,9 +164,6 @@ impl Options {
     }
 
     /// Mends what was found, and compares once more.
-    ///
-    /// # Errors
-    /// As [`Options::check`], and if nobody can write the stream.
     pub async fn repair(&self, found: Report, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
         let by = Box::pin(self.mend(found.bytes)).await?;
         let report = Box::pin(self.check_after(found.quiet, show)).await?;

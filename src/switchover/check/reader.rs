@@ -32,14 +32,12 @@ pub(super) struct Reader {
     pub(super) latest: Revision,
 }
 
-/// Why there is no answer.
 pub(super) enum Unread {
     /// The revision is compacted, or has not come yet: another one may do.
     Revision(String),
     Failed(Fatal),
 }
 
-/// The keys of one answer.
 pub(super) struct Page<T> {
     pub(super) keys: Vec<T>,
     pub(super) has_more: bool,

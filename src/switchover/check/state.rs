@@ -24,7 +24,6 @@ use crate::replica::{Wanted, known};
 use crate::switchover::stream::{self, Goal};
 use crate::switchover::watched;
 
-/// A comparison, and what it found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     /// Leases of the primary.
@@ -42,7 +41,6 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quiet(RaftIndex, RaftIndex);
 
-/// Something that differs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
     pub(super) text: String,

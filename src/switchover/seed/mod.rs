@@ -31,13 +31,11 @@ use crate::switchover::fetch::{self, Origin};
 use crate::switchover::survey::must_be_one;
 use crate::watch::{self, Primary};
 
-/// What to begin with, and where to write it.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub from: From,
     pub source: SourceKind,
     pub stream: String,
-    /// The file to write.
     pub output: PathBuf,
     /// It may be there already.
     pub overwrite: bool,
@@ -52,7 +50,6 @@ pub enum From {
     Saved { file: PathBuf, cluster: ClusterId },
 }
 
-/// What was written.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Report {
     pub file: PathBuf,

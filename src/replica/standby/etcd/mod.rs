@@ -19,7 +19,6 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
 
-/// A standby reached over the network.
 #[derive(Debug)]
 pub struct Etcd {
     cluster: Cluster,
@@ -78,7 +77,6 @@ impl Etcd {
         self.cluster.endpoint()
     }
 
-    /// The cluster itself.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
