@@ -7,7 +7,7 @@ pub enum Exit {
     Ok,
     /// Something failed that has no code of its own, or what was asked for is not so.
     Failed,
-    /// Nobody answers who could tell, or what was to be compared cannot be read.
+    /// No process answers that could tell, or what was to be compared cannot be read.
     CannotTell,
     /// A member of the primary's URLs answers, but not as an etcd peer.
     NotAPeer,
@@ -25,7 +25,7 @@ pub enum Exit {
     CannotResume,
     /// This member was removed from the primary.
     Removed,
-    /// Somebody deleted what the stream keeps in the standby: the next process says what to do.
+    /// A client deleted the stream's records in the standby: the next process says what to do.
     Emptied,
     /// Another process took the stream over.
     Fenced,

@@ -37,6 +37,7 @@
 //! [`ledger`] defines what is stored in the standby beside the keys: the checkpoint and the primary
 //! state. [`snapshot`] reads the primary's databases, which [`replica`] installs. [`daemon`] is the
 //! life of the process, [`replay`] puts files in the learner's place, and [`status`] shows both.
+//! [`watch`] and [`zookeeper`] are the sources without a raft log.
 //! [`attach`] looks before the primary gets its learner, and [`switchover`] has the verbs that move
 //! clients. [`client`] is the only way to the client ports of either cluster, and [`etcd`] holds
 //! the vocabulary: ids, releases, ranges, messages.

@@ -169,8 +169,8 @@ async fn check_url(peers: &Peers, primary: &Primary, report: &mut Report<'_>) ->
     Some(())
 }
 
-/// Whether our URL leads to us, from here; none if it leads to somebody else, whom the members must
-/// not be sent to: an answer of the wrong kind ends a member.
+/// Whether our URL leads to us, from here; none if it leads to another process, which the members
+/// must not be sent to: an answer of the wrong kind ends a member.
 async fn check_ourselves(
     door: &Door,
     knock: &Knock<'_>,

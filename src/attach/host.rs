@@ -14,7 +14,7 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Report<'_>) {
     let folder = &config.data_dir;
     let shown = folder.display();
-    // Created here, it might belong to somebody else than the process.
+    // Created here, it might belong to another user than the process has.
     let mut existing = folder.as_path();
     while !existing.is_dir() {
         if existing.exists() {

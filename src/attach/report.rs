@@ -4,7 +4,7 @@
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok,
-    /// It works, and somebody may regret it.
+    /// It works, and is risky.
     Warning,
     Error,
 }

@@ -26,7 +26,7 @@ pub(super) struct Sources {
 
 /// None if only help was asked for.
 pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let arguments = without_empty_options(&command, std::env::args_os());
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         command = help::summarised(command);

@@ -67,7 +67,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let from = match args.snapshot {
         Some(file) => ReplayFrom::Snapshot {
             file,

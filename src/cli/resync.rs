@@ -5,7 +5,7 @@ use crate::client::aloud;
 use crate::config::{StandbyArgs, StreamName};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
-use crate::replica::resync::{self, Error};
+use crate::replica::resync::{self, ResyncError};
 use crate::replica::standby::Failure;
 
 /// Options of `resync`.
@@ -45,11 +45,11 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn exit(error: &Error) -> Exit {
+fn exit(error: &ResyncError) -> Exit {
     match error {
-        Error::Standby(Failure::Refused(_)) => Exit::StandbyRefuses,
-        Error::Standby(_) | Error::NoStream(_) | Error::Busy(_) => Exit::Failed,
-        Error::NoSnapshots(_) => Exit::Usage,
-        Error::Unreadable { .. } => Exit::ForeignCheckpoint,
+        ResyncError::Standby(Failure::Refused(_)) => Exit::StandbyRefuses,
+        ResyncError::Standby(_) | ResyncError::NoStream(_) | ResyncError::Busy(_) => Exit::Failed,
+        ResyncError::NoSnapshots(_) => Exit::Usage,
+        ResyncError::Unreadable { .. } => Exit::ForeignCheckpoint,
     }
 }

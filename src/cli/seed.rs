@@ -54,7 +54,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let missing = |what| Fatal::new(Exit::Usage, what);
     let from = match args.from {
         Some(file) => From::Saved {

@@ -157,7 +157,7 @@ pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
 }
 
 fn options(args: Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let min_version = args.standby.min_version();
     Ok(Clusters {
         standby: args.standby.check().map_err(usage)?,

@@ -170,7 +170,7 @@ impl Cluster {
         Ok(added.member().map(|member| MemberId(member.id())))
     }
 
-    /// Removes a member, unless somebody else has.
+    /// Removes a member, unless it is gone already.
     pub async fn remove_member(&self, member: MemberId) -> Result<(), Fatal> {
         let asked = self.call(|to| async move {
             let mut client = to.client.cluster_client();

@@ -120,7 +120,7 @@ impl Members {
         Err(last)
     }
 
-    /// True if the cluster lets nobody in without a user, as its first endpoint says that answers.
+    /// True if the cluster demands a user, as its first endpoint says that answers.
     pub async fn want_user(&self) -> bool {
         for member in &self.0 {
             let Ok(connection) = member.link().await else {

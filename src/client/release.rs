@@ -45,8 +45,8 @@ impl Cluster {
     }
 
     /// A member of 3.4 drops hashes in silence, also out of entries that others propose. The
-    /// version of the cluster is that of its oldest member, and is told to whoever asks whether it
-    /// could go down by one.
+    /// version of the cluster is that of its oldest member, and is told to any client that asks
+    /// whether it could go down by one.
     ///
     /// # Source
     /// etcd `server/etcdserver/v3_server.go`, downgradeValidate; `server.go`, monitorVersions: a

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Error;
+use super::ConfigError;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::protection::Protection;
 use super::units::timeout;
@@ -163,7 +163,7 @@ pub struct Client {
     pub session: Session,
     /// How long one request may take.
     pub timeout: Duration,
-    /// The same for whoever types a command.
+    /// The same for printed commands.
     pub reached: Reached,
 }
 
@@ -196,7 +196,7 @@ impl Client {
 
 impl StandbyArgs {
     /// Checks the options, and reads the files that they name.
-    pub fn check(self) -> Result<Client, Error> {
+    pub fn check(self) -> Result<Client, ConfigError> {
         let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
         let client = Parts {
             endpoints,
@@ -226,7 +226,7 @@ impl StandbyArgs {
 
 impl PrimaryArgs {
     /// None without a URL.
-    pub fn check(self, min_version: MinVersion) -> Result<Option<Client>, Error> {
+    pub fn check(self, min_version: MinVersion) -> Result<Option<Client>, ConfigError> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
         if endpoints.is_empty() {
             return Ok(None);
@@ -268,7 +268,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn check(self) -> Result<Client, Error> {
+    fn check(self) -> Result<Client, ConfigError> {
         // As for etcdctl, HOST:PORT alone is protected if there are options for that.
         let scheme = if self.protection.given().is_some() {
             "https"

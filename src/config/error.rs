@@ -7,7 +7,7 @@ use crate::tls;
 
 /// A configuration that cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum ConfigError {
     /// An option that has no default was not given.
     #[error("--{0} is missing: give it as a flag, as {1} in the environment, or in --config")]
     Missing(&'static str, String),
@@ -50,7 +50,7 @@ pub enum Error {
     OtherUser { given: String, certified: String },
     /// Prefixes do not make sense together.
     #[error(transparent)]
-    Scope(#[from] scope::Error),
+    Scope(#[from] scope::ScopeError),
     /// The file cannot be read.
     #[error("read the configuration {place}: {source}")]
     Read {

@@ -16,7 +16,7 @@ use serde_saphyr::Spanned;
 
 use super::spelling::nearest;
 use super::values::is_left_out;
-use super::{Error, Urls, encoding};
+use super::{ConfigError, Urls, encoding};
 use crate::tls::shown_path as shown;
 
 /// The options of a file; by default there is none.
@@ -38,9 +38,10 @@ impl File {
     /// Reads a file.
     ///
     /// # Errors
-    /// [`Error::Read`] and [`Error::Parse`], for a key too that no option of `known` has.
-    pub fn read(path: &Path, known: &Command) -> Result<Self, Error> {
-        let bytes = std::fs::read(path).map_err(|source| Error::Read {
+    /// [`ConfigError::Read`] and [`ConfigError::Parse`], for a key too that no option of `known`
+    /// has.
+    pub fn read(path: &Path, known: &Command) -> Result<Self, ConfigError> {
+        let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
             place: shown(path),
             source,
         })?;
@@ -48,7 +49,7 @@ impl File {
         let path = path.to_owned();
         match text.and_then(|text| parse(&text, known)) {
             Ok(entries) => Ok(Self { path, entries }),
-            Err(why) => Err(Error::Parse { path, why }),
+            Err(why) => Err(ConfigError::Parse { path, why }),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Error, encoding};
+use super::{ConfigError, encoding};
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::Access;
 
@@ -48,7 +48,7 @@ pub(super) fn user(
     given: Option<String>,
     has_password: bool,
     certified: Option<String>,
-) -> Result<(String, Access), Error> {
+) -> Result<(String, Access), ConfigError> {
     let access = match (has_password, &certified) {
         (true, _) => Access::Password,
         (false, Some(_)) => Access::Certificate,
@@ -56,7 +56,7 @@ pub(super) fn user(
     };
     match (given, certified) {
         (Some(given), Some(certified)) if access == Access::Certificate && given != certified => {
-            Err(Error::OtherUser { given, certified })
+            Err(ConfigError::OtherUser { given, certified })
         }
         (Some(given), _) => Ok((given, access)),
         (None, Some(certified)) if access == Access::Certificate => Ok((certified, access)),
@@ -65,18 +65,21 @@ pub(super) fn user(
 }
 
 /// The password in a file, or else in a variable of the environment.
-pub(super) fn password(file: Option<PathBuf>, place: Place) -> Result<Option<Password>, Error> {
+pub(super) fn password(
+    file: Option<PathBuf>,
+    place: Place,
+) -> Result<Option<Password>, ConfigError> {
     match file {
         Some(path) => from_file(&path, place.option).map(Some),
         None => from_environment(place.variable),
     }
 }
 
-fn from_environment(variable: &'static str) -> Result<Option<Password>, Error> {
+fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigError> {
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };
-    let text = value.into_string().map_err(|_| Error::Password {
+    let text = value.into_string().map_err(|_| ConfigError::Password {
         place: variable.to_owned(),
         why: "it is not UTF-8".to_owned(),
     })?;
@@ -87,13 +90,13 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, Error> {
 }
 
 /// The first line of a file, which is all of it.
-fn from_file(path: &Path, option: &str) -> Result<Password, Error> {
+fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
     let read = std::fs::read(path);
     // What is no file may be the password itself.
     if !path.exists()
         && let Err(error) = &read
     {
-        return Err(Error::Password {
+        return Err(ConfigError::Password {
             place: format!("the file of {option}"),
             why: format!(
                 "{error}; give the path of a file that holds the password, and nothing else"
@@ -101,7 +104,7 @@ fn from_file(path: &Path, option: &str) -> Result<Password, Error> {
         });
     }
     let place = path.display().to_string();
-    let unreadable = |why: String| Error::Password {
+    let unreadable = |why: String| ConfigError::Password {
         place: place.clone(),
         why,
     };
@@ -111,7 +114,7 @@ fn from_file(path: &Path, option: &str) -> Result<Password, Error> {
     checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)
 }
 
-fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, Error> {
+fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigError> {
     let text = text.trim_start_matches(BOM);
     let why = if text.is_empty() {
         "it is empty"
@@ -125,7 +128,7 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, Error> {
             with_bom: has_bom.then(|| Secret::new(format!("{BOM}{text}"))),
         });
     };
-    Err(Error::Password {
+    Err(ConfigError::Password {
         place: place.to_owned(),
         why: why.to_owned(),
     })

@@ -23,7 +23,7 @@ mod zookeeper;
 
 pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use effective::{Origin, Setting, settings};
-pub use error::Error;
+pub use error::ConfigError;
 pub use file::File;
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
@@ -303,7 +303,7 @@ pub enum LogFormat {
 
 impl RunArgs {
     /// Checks everything.
-    pub fn check(self) -> Result<Config, Error> {
+    pub fn check(self) -> Result<Config, ConfigError> {
         let min_version = self.standby.min_version();
         let standby = self.standby.check()?;
         let process = self.process;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::Error;
+use super::ConfigError;
 use super::protection::Protection;
 use super::url::{self, Urls};
 use super::values::{Listen, REQUIRED, listed, required, required_list};
@@ -105,7 +105,7 @@ impl PeerArgs {
         !self.primary_peer_urls.is_empty()
     }
 
-    pub(super) fn check(self, min_version: MinVersion) -> Result<Peers, Error> {
+    pub(super) fn check(self, min_version: MinVersion) -> Result<Peers, ConfigError> {
         let urls = required_list("primary-peer-urls", self.primary_peer_urls)?;
         let listen = required("listen-peer-url", self.listen_peer_url)?;
         let advertise = required("advertise-peer-url", self.advertise_peer_url)?;

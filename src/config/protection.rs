@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Error;
+use super::ConfigError;
 use crate::tls::{Link, MinVersion, Pair, Settings, Tls};
 
 /// What every link has.
@@ -17,17 +17,17 @@ pub(super) struct Protection {
 
 impl Protection {
     /// None if there is no URL that begins with `https://`; then there must be no options either,
-    /// as somebody relies on them. `more`: what this link has beside that.
+    /// as an operator relies on them. `more`: what this link has beside that.
     pub(super) fn load(
         self,
         url: Option<&String>,
         more: impl FnOnce(Settings) -> Settings,
-    ) -> Result<Option<Tls>, Error> {
+    ) -> Result<Option<Tls>, ConfigError> {
         let options = self.link.options();
         let url = match (url, self.given()) {
             (Some(url), _) => url.as_str(),
             (None, Some(option)) if self.link != Link::Status => {
-                return Err(Error::PlainUrls(option));
+                return Err(ConfigError::PlainUrls(option));
             }
             (None, Some(option)) => option,
             (None, None) => return Ok(None),
@@ -35,11 +35,15 @@ impl Protection {
         let pair = match (self.cert, self.key) {
             (Some(cert), Some(key)) => Some(Pair { cert, key }),
             (None, None) => None,
-            (Some(_), None) => return Err(Error::TlsNeeds(options.cert.to_owned(), options.key)),
-            (None, Some(_)) => return Err(Error::TlsNeeds(options.key.to_owned(), options.cert)),
+            (Some(_), None) => {
+                return Err(ConfigError::TlsNeeds(options.cert.to_owned(), options.key));
+            }
+            (None, Some(_)) => {
+                return Err(ConfigError::TlsNeeds(options.key.to_owned(), options.cert));
+            }
         };
         if self.link != Link::Status && self.trusted_ca.is_none() && !self.skip_verify {
-            return Err(Error::NobodyTrusted {
+            return Err(ConfigError::NobodyTrusted {
                 url: url.to_owned(),
                 trusted_ca: options.trusted_ca,
                 skip_verify: options.skip_verify,
@@ -47,7 +51,7 @@ impl Protection {
         }
         let is_server = matches!(self.link, Link::Peer | Link::Status);
         if is_server && pair.is_none() && !self.skip_verify {
-            return Err(Error::TlsNeeds(url.to_owned(), options.cert));
+            return Err(ConfigError::TlsNeeds(url.to_owned(), options.cert));
         }
         let settings = Settings {
             pair,

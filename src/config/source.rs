@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
-use super::{Client, Error, Peers};
+use super::{Client, ConfigError, Peers};
 use crate::tls::Tls;
 use crate::zookeeper;
 
@@ -52,9 +52,13 @@ pub struct Watching {
 }
 
 impl Watching {
-    pub(super) fn check(self, primary: Option<Client>, captures: bool) -> Result<Source, Error> {
+    pub(super) fn check(
+        self,
+        primary: Option<Client>,
+        captures: bool,
+    ) -> Result<Source, ConfigError> {
         if captures {
-            return Err(Error::Value {
+            return Err(ConfigError::Value {
                 option: "source",
                 value: "watch".to_owned(),
                 why: "it has no raft log for --capture to record",

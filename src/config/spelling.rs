@@ -7,7 +7,7 @@
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-use super::Error;
+use super::ConfigError;
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
 use super::values::VARIABLE_PREFIX;
 
@@ -67,7 +67,7 @@ pub fn unknown_variables(program: &Command) -> Vec<String> {
 }
 
 /// Refuses a misspelt variable of the subcommand that was chosen.
-pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Error> {
+pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), ConfigError> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Ok(());
     };
@@ -83,7 +83,7 @@ pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Er
     for name in unknown_variables(program) {
         if let Some(meant) = nearest(&name, known_variables(program)).filter(has_effect) {
             let meant = meant.to_owned();
-            return Err(Error::Misspelt { name, meant });
+            return Err(ConfigError::Misspelt { name, meant });
         }
     }
     Ok(())

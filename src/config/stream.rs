@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::units::{at_least, period, size};
 use super::values::{choice, scope, stream};
-use super::{Client, Error};
+use super::{Client, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::scope::Mode;
@@ -146,7 +146,7 @@ const REVISIONS: &[(&str, Revisions)] = &[("same", Revisions::Same), ("any", Rev
 
 impl StreamArgs {
     /// How `standby` is written.
-    pub fn check(self, standby: &Client) -> Result<replica::Options, Error> {
+    pub fn check(self, standby: &Client) -> Result<replica::Options, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let mode = if self.shared {
             Mode::Shared

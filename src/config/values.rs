@@ -9,7 +9,7 @@ use std::sync::Arc;
 use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 
-use super::{Error, Urls};
+use super::{ConfigError, Urls};
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::tls::MinVersion;
 
@@ -25,7 +25,7 @@ pub(super) struct Listen {
     pub(super) is_tls: bool,
 }
 
-pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, Error> {
+pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
     given.ok_or_else(|| missing(option))
 }
 
@@ -35,7 +35,10 @@ pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
     Ok((!text.is_empty()).then(|| text.to_owned()))
 }
 
-pub(super) fn required_list(option: &'static str, given: Vec<Urls>) -> Result<Vec<String>, Error> {
+pub(super) fn required_list(
+    option: &'static str,
+    given: Vec<Urls>,
+) -> Result<Vec<String>, ConfigError> {
     let given: Vec<String> = given.into_iter().flatten().collect();
     if given.is_empty() {
         Err(missing(option))
@@ -44,8 +47,8 @@ pub(super) fn required_list(option: &'static str, given: Vec<Urls>) -> Result<Ve
     }
 }
 
-fn missing(option: &'static str) -> Error {
-    Error::Missing(option, variable(option))
+fn missing(option: &'static str) -> ConfigError {
+    ConfigError::Missing(option, variable(option))
 }
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
@@ -78,9 +81,10 @@ pub(super) fn scope(
     exclude: &[String],
     rewrite: &[String],
     mode: Mode,
-) -> Result<Arc<Scope>, Error> {
+) -> Result<Arc<Scope>, ConfigError> {
     let prefixes = scope::parse(include, exclude, rewrite);
-    let prefixes = prefixes.map_err(|(option, value, why)| Error::Value { option, value, why })?;
+    let prefixes =
+        prefixes.map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;
     Ok(Arc::new(Scope::new(Prefixes { mode, ..prefixes })?))
 }
 

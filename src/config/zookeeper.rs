@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Error;
+use super::ConfigError;
 use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::protection::Protection;
 use super::units::period;
@@ -110,9 +110,9 @@ impl ZooKeeperArgs {
         for_etcd: &[(&'static str, bool)],
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
-    ) -> Result<Settings, Error> {
+    ) -> Result<Settings, ConfigError> {
         if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
-            return Err(Error::NotForZooKeeper(
+            return Err(ConfigError::NotForZooKeeper(
                 option,
                 "give each source its own process and --stream",
             ));
@@ -137,7 +137,7 @@ impl ZooKeeperArgs {
             ),
         ] {
             if count > 0 {
-                return Err(Error::NotForZooKeeper(option, remedy));
+                return Err(ConfigError::NotForZooKeeper(option, remedy));
             }
         }
         let ensemble = self.ensemble.check(min_version)?;
@@ -157,7 +157,7 @@ impl EnsembleArgs {
         listed(&self.zookeeper_servers).next().is_some()
     }
 
-    pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, Error> {
+    pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, ConfigError> {
         let protection = Protection {
             link: Link::ZooKeeper,
             cert: self.zookeeper_cert.clone(),
@@ -173,7 +173,7 @@ impl EnsembleArgs {
             ..settings
         })?;
         let password = login::password(self.zookeeper_password_file.clone(), ZOOKEEPER_PASSWORD)?;
-        let needs = |given: &str, other| Err(Error::TlsNeeds(given.to_owned(), other));
+        let needs = |given: &str, other| Err(ConfigError::TlsNeeds(given.to_owned(), other));
         let login = match (self.zookeeper_user.clone(), password.map(|it| it.secret)) {
             (Some(name), Some(password)) => Some(Credentials { name, password }),
             (Some(_), None) => return needs("--zookeeper-user", "--zookeeper-password-file"),
@@ -188,7 +188,7 @@ impl EnsembleArgs {
         })
     }
 
-    fn scope(&self, chroot: &Bytes) -> Result<Scope, Error> {
+    fn scope(&self, chroot: &Bytes) -> Result<Scope, ConfigError> {
         let include = paths("zookeeper-prefix", &self.zookeeper_prefix)?;
         let mut exclude = paths("zookeeper-exclude-prefix", &self.zookeeper_exclude_prefix)?;
         if chroot.is_empty() {
@@ -218,9 +218,9 @@ impl EnsembleArgs {
     }
 }
 
-fn wrong(option: &'static str, value: &str, why: &'static str) -> Error {
+fn wrong(option: &'static str, value: &str, why: &'static str) -> ConfigError {
     let value = value.to_owned();
-    Error::Value { option, value, why }
+    ConfigError::Value { option, value, why }
 }
 
 fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
@@ -230,13 +230,13 @@ fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
         .filter(|text| !text.is_empty())
 }
 
-fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, Error> {
+fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigError> {
     let parse = |text| path::parse(text).map_err(|why| wrong(option, text, why));
     listed(texts).map(parse).collect()
 }
 
 /// Reads ZooKeeper's connect string: the servers, and the chroot.
-fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), Error> {
+fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), ConfigError> {
     const FORM: &str = "write HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
     let wrong = |text: &str, why| wrong("zookeeper-servers", text, why);
     let all = listed(texts).collect::<Vec<_>>().join(",");

@@ -1,7 +1,7 @@
 //! Counts what a body is made of before memory is taken for it: an element of two bytes takes a
 //! hundred once it is decoded, and packed it takes next to none. Pure.
 
-use super::record::Error;
+use super::record::RecordError;
 use crate::etcd::wire::{Wire, WireFields};
 
 #[derive(Clone, Copy)]
@@ -49,15 +49,16 @@ const ALARMS: &[(u64, Kind)] = &[(2, Kind::Packed)];
 struct Counts(Limits);
 
 /// Makes sure that a body is not more than any that was written.
-pub(super) fn check(body: &[u8]) -> Result<(), Error> {
+pub(super) fn check(body: &[u8]) -> Result<(), RecordError> {
     Counts(LIMITS).add(body, PART)
 }
 
 impl Counts {
-    fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), Error> {
+    fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), RecordError> {
         let mut fields = WireFields::of(message);
-        while let Some((number, wire)) =
-            fields.next().map_err(|_| Error::Malformed("no message"))?
+        while let Some((number, wire)) = fields
+            .next()
+            .map_err(|_| RecordError::Malformed("no message"))?
         {
             let content = match wire {
                 Wire::Delimited(content) => content,
@@ -82,18 +83,18 @@ impl Counts {
         Ok(())
     }
 
-    fn element(&mut self) -> Result<(), Error> {
+    fn element(&mut self) -> Result<(), RecordError> {
         take(&mut self.0.elements, 1)
     }
 
-    fn numbers(&mut self, count: usize) -> Result<(), Error> {
+    fn numbers(&mut self, count: usize) -> Result<(), RecordError> {
         take(&mut self.0.numbers, count)
     }
 }
 
-fn take(left: &mut usize, count: usize) -> Result<(), Error> {
+fn take(left: &mut usize, count: usize) -> Result<(), RecordError> {
     let rest = left.checked_sub(count);
-    *left = rest.ok_or(Error::Malformed("too many parts"))?;
+    *left = rest.ok_or(RecordError::Malformed("too many parts"))?;
     Ok(())
 }
 
@@ -106,13 +107,13 @@ mod tests {
         numbers: 320,
     };
 
-    fn check(body: &[u8]) -> Result<(), Error> {
+    fn check(body: &[u8]) -> Result<(), RecordError> {
         Counts(FEW).add(body, PART)
     }
 
     #[test]
     fn what_is_more_than_anything_written_is_refused() {
-        let too_many = Err(Error::Malformed("too many parts"));
+        let too_many = Err(RecordError::Malformed("too many parts"));
         let empty = |number: u8| [number << 3 | 2, 0].repeat(FEW.elements);
         assert_eq!(check(&empty(1)), Ok(()));
         assert_eq!(check(&[empty(1), empty(5)].concat()), too_many);
@@ -141,6 +142,9 @@ mod tests {
             assert_eq!(auth(&content), too_many);
         }
         assert_eq!(check(&within(7, &empty(1))), too_many);
-        assert_eq!(check(b"\x0a\x05"), Err(Error::Malformed("no message")));
+        assert_eq!(
+            check(b"\x0a\x05"),
+            Err(RecordError::Malformed("no message"))
+        );
     }
 }

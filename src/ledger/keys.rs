@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::record::Error;
+use super::record::RecordError;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::ledgerpb;
 use crate::pipeline::resolve::{Digest, KeyMeta};
@@ -41,7 +41,7 @@ pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) ->
     keys
 }
 
-pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Error> {
+pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, RecordError> {
     let count = keys.shared.len();
     let columns = [
         keys.rest.len(),
@@ -54,7 +54,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Err
         || (has_leases && keys.lease.len() != count)
         || keys.digests.len() != count * DIGEST_BYTES
     {
-        return Err(Error::Malformed("columns differ in length"));
+        return Err(RecordError::Malformed("columns differ in length"));
     }
     let mut rows = Vec::with_capacity(count);
     let mut rests = keys.rests.clone();
@@ -68,11 +68,11 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Err
         let shared = usize::try_from(*shared).unwrap_or(usize::MAX);
         let rest = usize::try_from(*rest).unwrap_or(usize::MAX);
         if shared > last.len() || rest > rests.len() {
-            return Err(Error::Malformed("a key runs over its end"));
+            return Err(RecordError::Malformed("a key runs over its end"));
         }
         total += shared + rest;
         if total > KEYS_BYTES_MAX {
-            return Err(Error::Malformed("too many keys"));
+            return Err(RecordError::Malformed("too many keys"));
         }
         let rest = rests.split_to(rest);
         let key: Bytes = if shared == 0 {
@@ -83,7 +83,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Err
                 .into()
         };
         if row > 0 && key <= last {
-            return Err(Error::Malformed("keys are out of order"));
+            return Err(RecordError::Malformed("keys are out of order"));
         }
         last_modified = last_modified.wrapping_add(*modified);
         let meta = KeyMeta {
@@ -97,7 +97,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Err
         rows.push((key, meta));
     }
     if !rests.is_empty() {
-        return Err(Error::Malformed("bytes of keys are left over"));
+        return Err(RecordError::Malformed("bytes of keys are left over"));
     }
     Ok(rows)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::part;
-use super::record::{self, Error, Kind};
+use super::record::{self, Kind, RecordError};
 use super::roll::Ledger;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
@@ -19,7 +19,7 @@ pub enum Damaged {
     #[error("the ledger's record {} is missing", String::from_utf8_lossy(.0))]
     Missing(Bytes),
     #[error("the ledger's record {}: {}", String::from_utf8_lossy(.0), .1)]
-    Record(Bytes, Error),
+    Record(Bytes, RecordError),
 }
 
 #[derive(Debug)]

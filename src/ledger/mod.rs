@@ -37,6 +37,6 @@ mod tests;
 use crate::pipeline::resolve::Change;
 
 pub use load::{Damaged, Loaded, Loader, deletes_of};
-pub use record::Error as RecordError;
+pub use record::RecordError;
 pub use roll::{Ledger, Record, Sizes};
 pub use whole::whole;

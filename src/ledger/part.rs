@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 
-use super::record::Error;
+use super::record::RecordError;
 use super::{count, keys};
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::ledgerpb;
@@ -57,11 +57,13 @@ pub(super) fn split(change: Change, bytes_max: usize, digest_key: &DigestKey) ->
 }
 
 /// The change in a body, and the users whose password the standby lacks.
-pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), Error> {
+pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), RecordError> {
     count::check(body)?;
-    let part = ledgerpb::Part::decode(body).map_err(|_| Error::Malformed("no message"))?;
+    let part = ledgerpb::Part::decode(body).map_err(|_| RecordError::Malformed("no message"))?;
     if part.encoded_len() != body.len() {
-        return Err(Error::Malformed("fields that this version does not know"));
+        return Err(RecordError::Malformed(
+            "fields that this version does not know",
+        ));
     }
     let revoked = part.revoked.into_iter().map(|id| (LeaseId(id), None));
     let granted = part.granted.into_iter();
@@ -96,8 +98,9 @@ fn range_out(range: &KeyRange) -> ledgerpb::Range {
     }
 }
 
-fn range_in(range: ledgerpb::Range) -> Result<KeyRange, Error> {
-    KeyRange::of_request(&range.key, &range.range_end).ok_or(Error::Malformed("an empty range"))
+fn range_in(range: ledgerpb::Range) -> Result<KeyRange, RecordError> {
+    KeyRange::of_request(&range.key, &range.range_end)
+        .ok_or(RecordError::Malformed("an empty range"))
 }
 
 fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
@@ -185,7 +188,7 @@ fn role_out(name: &str, role: Option<&Role>) -> ledgerpb::Role {
     }
 }
 
-fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, Error> {
+fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, RecordError> {
     let mut users = BTreeMap::new();
     for user in auth.users {
         let name = user.name.clone();
@@ -214,10 +217,10 @@ fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, Error> {
     })
 }
 
-fn user_in(user: ledgerpb::User) -> Result<User, Error> {
+fn user_in(user: ledgerpb::User) -> Result<User, RecordError> {
     let password = if user.has_password {
         let digest = user.password_digest.as_ref().try_into();
-        Password::Digest(digest.map_err(|_| Error::Malformed("a digest of another length"))?)
+        Password::Digest(digest.map_err(|_| RecordError::Malformed("a digest of another length"))?)
     } else {
         Password::None
     };
@@ -225,7 +228,7 @@ fn user_in(user: ledgerpb::User) -> Result<User, Error> {
         0 => Login::Password,
         1 => Login::NoPassword,
         2 => Login::Unspecified,
-        _ => return Err(Error::Malformed("an unknown kind of login")),
+        _ => return Err(RecordError::Malformed("an unknown kind of login")),
     };
     Ok(User {
         password,
@@ -258,13 +261,13 @@ fn alarms_out(alarms: &Alarms) -> ledgerpb::Alarms {
     }
 }
 
-fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, Error> {
+fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, RecordError> {
     let raised = alarms.raised.into_iter();
     let online = match alarms.online.as_slice() {
         [] => None,
         flags => {
             let flags = flags.try_into();
-            Some(flags.map_err(|_| Error::Malformed("another number of layers"))?)
+            Some(flags.map_err(|_| RecordError::Malformed("another number of layers"))?)
         }
     };
     Ok(Alarms::of_parts(AlarmParts {

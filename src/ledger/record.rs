@@ -33,7 +33,7 @@ pub(super) enum Kind {
 
 /// Why bytes are not the record that they should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum RecordError {
     #[error("it is damaged")]
     Damaged,
     #[error("it has format {0}, this version reads format {FORMAT} only")]
@@ -66,33 +66,35 @@ pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
 }
 
 /// The body of a record, which must be `kind`.
-pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, Error> {
+pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     let (header, content) = record
         .split_at_checked(HEADER_BYTES)
-        .ok_or(Error::Damaged)?;
-    let (described, crc) = header.split_at_checked(CRC_AT).ok_or(Error::Damaged)?;
+        .ok_or(RecordError::Damaged)?;
+    let (described, crc) = header
+        .split_at_checked(CRC_AT)
+        .ok_or(RecordError::Damaged)?;
     if crc32c::crc32c_append(crc32c::crc32c(described), content).to_le_bytes() != crc {
-        return Err(Error::Damaged);
+        return Err(RecordError::Damaged);
     }
     let (Some(format), Some(packing)) = (described.first(), described.get(2)) else {
-        return Err(Error::Damaged);
+        return Err(RecordError::Damaged);
     };
     if *format != FORMAT {
-        return Err(Error::Format(*format));
+        return Err(RecordError::Format(*format));
     }
     let (number, generation, index) = numbers(kind);
     let mut expected = vec![FORMAT, number, *packing, 0];
     expected.extend(generation.to_le_bytes());
     expected.extend(index.to_le_bytes());
     if described.get(..20) != Some(expected.as_slice()) {
-        return Err(Error::Misplaced);
+        return Err(RecordError::Misplaced);
     }
     let length = described.get(20..).and_then(|bytes| bytes.try_into().ok());
     let length = length.map_or(usize::MAX, |bytes| {
         usize::try_from(u32::from_le_bytes(bytes)).unwrap_or(usize::MAX)
     });
     if length > BODY_BYTES_MAX {
-        return Err(Error::Malformed("too long"));
+        return Err(RecordError::Malformed("too long"));
     }
     match packing {
         0 if content.len() == length => Ok(content.to_vec()),
@@ -100,10 +102,10 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, Error> {
             let mut body = vec![0; length];
             match lz4_flex::block::decompress_into(content, &mut body) {
                 Ok(written) if written == length => Ok(body),
-                Ok(_) | Err(_) => Err(Error::Malformed("packed wrongly")),
+                Ok(_) | Err(_) => Err(RecordError::Malformed("packed wrongly")),
             }
         }
-        _ => Err(Error::Malformed("unknown packing")),
+        _ => Err(RecordError::Malformed("unknown packing")),
     }
 }
 

@@ -6,11 +6,11 @@ use super::resolve::{self, ShownKey, UnknownVersion};
 use crate::etcd::ids::{RaftIndex, Revision};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Error {
+pub enum PipelineError {
     #[error("decode the log: {0}")]
-    Decode(#[from] entry::Error),
+    Decode(#[from] entry::EntryError),
     #[error("resolve the log: {0}")]
-    Resolve(#[from] resolve::Error),
+    Resolve(#[from] resolve::ResolveError),
     #[error("plan a batch: {0}")]
     Plan(#[from] TooLarge),
     #[error(transparent)]

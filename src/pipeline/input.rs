@@ -2,7 +2,7 @@
 
 use super::plan::Update;
 use super::resolve::{PrimaryState, ShownKey};
-use super::{CommittedEntry, Error, Pipeline};
+use super::{CommittedEntry, Pipeline, PipelineError};
 use crate::etcd::range::KeyRange;
 
 /// One stream feeds one kind.
@@ -24,7 +24,10 @@ impl Feed for Update {
 
 /// Applies the events of one revision of an etcd to `state`, unless they show that an earlier event
 /// was lost. Deletes of neighbours become one range.
-pub(super) fn accept(state: &mut PrimaryState, mut update: Update) -> Result<Update, Error> {
+pub(super) fn accept(
+    state: &mut PrimaryState,
+    mut update: Update,
+) -> Result<Update, PipelineError> {
     let (change, revision) = (&mut update.change, update.position.revision);
     for (key, row) in &change.puts {
         // Nested transactions can put a key twice in one revision, so a version may jump.
@@ -33,7 +36,7 @@ pub(super) fn accept(state: &mut PrimaryState, mut update: Update) -> Result<Upd
         });
         if !follows && row.meta.created <= state.position().revision {
             let key = ShownKey(key.clone());
-            return Err(Error::Gap { revision, key });
+            return Err(PipelineError::Gap { revision, key });
         }
     }
     let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));

@@ -3,7 +3,7 @@
 use super::entry::{self, Entry};
 use super::releases::AHEAD_BYTES_MAX;
 use super::resolve::{self, Change, Evidence, PrimaryState, Resolution, Settled};
-use super::{Error, Resolver};
+use super::{PipelineError, Resolver};
 
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
@@ -32,8 +32,8 @@ impl Resolver {
         &mut self,
         state: &mut PrimaryState,
         entry: &Entry,
-        halt: resolve::Error,
-    ) -> Result<Option<Resolution>, Error> {
+        halt: resolve::ResolveError,
+    ) -> Result<Option<Resolution>, PipelineError> {
         if !self.inquiry.is_possible {
             return Err(halt.into());
         }

@@ -29,7 +29,7 @@ use resolve::{Change, PrimaryState};
 use scope::Scope;
 
 pub use aligned::Alignment;
-pub use error::Error;
+pub use error::PipelineError;
 pub use input::Feed;
 pub use releases::{Answer, Judge, Seen, Span, Started};
 pub use resolver::{CommittedEntry, Resolver, Tally};
@@ -92,7 +92,7 @@ enum Next {
     /// It is in the state, and the open batch has to go first.
     Held(Box<Update>),
     /// It cannot be written. The state may have it all the same, and is of no more use then.
-    Refused(Error),
+    Refused(PipelineError),
 }
 
 impl Pipeline {
@@ -188,7 +188,7 @@ impl Pipeline {
     /// until the next call. After an error the stream must halt; all earlier entries were yielded.
     ///
     /// Call it only while no batch is being written: a read must see the last batch.
-    pub fn poll(&mut self) -> Result<Polled, Error> {
+    pub fn poll(&mut self) -> Result<Polled, PipelineError> {
         match self.fill() {
             Ok(()) => {}
             // The next call fails again.
@@ -224,7 +224,7 @@ impl Pipeline {
     }
 
     /// Fills the open batch until it is full, an entry has to wait, or none is left.
-    fn fill(&mut self) -> Result<(), Error> {
+    fn fill(&mut self) -> Result<(), PipelineError> {
         let is_behind = self.queued() > CLOSE_BEHIND_ENTRIES;
         let end = self.alignment.map(|alignment| match alignment {
             Alignment::Next(next) => next,
@@ -235,7 +235,7 @@ impl Pipeline {
         while let Some(update) = self.next_update()? {
             let (index, revision) = (update.position.index, update.position.revision);
             if self.until.is_some_and(|until| until < revision) {
-                return Err(self.refuse(Error::Beyond { index, revision }));
+                return Err(self.refuse(PipelineError::Beyond { index, revision }));
             }
             let history = match self.policy {
                 // No client gets to see the states between in merged revisions.
@@ -256,7 +256,7 @@ impl Pipeline {
         Ok(())
     }
 
-    fn next_update(&mut self) -> Result<Option<Update>, Error> {
+    fn next_update(&mut self) -> Result<Option<Update>, PipelineError> {
         match std::mem::take(&mut self.next) {
             Next::Held(update) => return Ok(Some(*update)),
             Next::Refused(error) => return Err(self.refuse(error)),
@@ -269,7 +269,7 @@ impl Pipeline {
         accepted.map(Some).map_err(|error| self.refuse(error))
     }
 
-    fn refuse(&mut self, error: Error) -> Error {
+    fn refuse(&mut self, error: PipelineError) -> PipelineError {
         self.next = Next::Refused(error.clone());
         error
     }

@@ -13,7 +13,7 @@ use crate::pipeline::entry::Entry;
 use crate::pipeline::resolve::{
     LAST_KNOWN, PrimaryState, Resolution, Rules, UnknownVersion, known_releases,
 };
-use crate::pipeline::{CommittedEntry, Error, Pipeline, Resolver, entry};
+use crate::pipeline::{CommittedEntry, Pipeline, PipelineError, Resolver, entry};
 
 /// What members ran, or run: everything from the lowest to the highest release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,7 +173,7 @@ impl Resolver {
         &mut self,
         state: &mut PrimaryState,
         entry: &Entry,
-    ) -> Result<Option<Resolution>, Error> {
+    ) -> Result<Option<Resolution>, PipelineError> {
         loop {
             let is_open = self.judge(state, entry.index)?;
             match state.resolve_with(entry, &self.values) {

@@ -14,7 +14,7 @@ use super::resolve::{
     self, Disagreement, Outcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
 };
 use super::scope::Scope;
-use super::{Error, question};
+use super::{PipelineError, question};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{MemberId, RaftIndex};
 
@@ -79,7 +79,7 @@ impl Resolver {
         &mut self,
         state: &mut PrimaryState,
         frozen: Option<MemberId>,
-    ) -> Result<Option<Update>, Error> {
+    ) -> Result<Option<Update>, PipelineError> {
         let Some(committed) = self.queue.front().filter(|_| self.wanted.is_empty()) else {
             return Ok(None);
         };
@@ -138,7 +138,7 @@ impl Resolver {
 
     /// The names of some keys whose values are not known yet and the standby has. They may be
     /// enough without the others: one compare that does not hold decides for all.
-    fn names(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, Error> {
+    fn names(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
         let keys = wanted.iter();
         let (known, unknown): (Vec<_>, Vec<_>) = keys.partition(|key| self.values.knows(key));
         let (mut names, mut others) = (Vec::new(), Vec::new());
@@ -153,7 +153,7 @@ impl Resolver {
             names.truncate(known.len().max(VALUES_AT_ONCE));
             return Ok(names);
         }
-        Err(Error::OutOfScope {
+        Err(PipelineError::OutOfScope {
             index: entry.index,
             kind: entry.op.kind(),
             key: ShownKey(others.into_iter().next().unwrap_or_default()),

@@ -263,7 +263,7 @@ fn a_standby_that_holds_something_else_is_found_out() {
         .resolver
         .provide([("a".into(), Some(Bytes::from("x")))]);
     let error = pipeline.poll().unwrap_err();
-    assert!(matches!(error, Error::Resolve(_)), "{error}");
+    assert!(matches!(error, PipelineError::Resolve(_)), "{error}");
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn what_comes_before_an_entry_that_is_not_understood_still_goes_out() {
     assert_eq!(batch(&mut pipeline), (vec![1], vec![written("a", "1")]));
     for _ in 0..2 {
         let error = pipeline.poll().unwrap_err();
-        assert!(matches!(error, Error::Decode(_)), "{error}");
+        assert!(matches!(error, PipelineError::Decode(_)), "{error}");
         assert!(error.to_string().contains("entry 2"), "{error}");
     }
 }
@@ -424,7 +424,7 @@ fn an_ordering_compare_of_what_is_not_in_scope_stops_the_stream_by_name() {
     assert_eq!(batch(&mut pipeline), before);
     for _ in 0..2 {
         let error = pipeline.poll().unwrap_err();
-        assert!(matches!(error, Error::OutOfScope { .. }), "{error}");
+        assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
         let message = error.to_string();
         for words in ["entry 3 (txn)", "\"b\"", "another --stream"] {
             assert!(message.contains(words), "{message}");
@@ -456,7 +456,7 @@ fn what_is_in_scope_may_decide_for_all() {
         } else {
             for _ in 0..2 {
                 let error = pipeline.poll().unwrap_err();
-                assert!(matches!(error, Error::OutOfScope { .. }), "{error}");
+                assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
             }
         }
     }
@@ -560,7 +560,7 @@ fn an_entry_at_fault_is_left_for_the_next_poll() {
     pipeline.push([committed(1, put("a", "1")), unknown]);
     assert!(pipeline.poll_revision(Revision(2)).is_none());
     assert_eq!(batch(&mut pipeline).0, [1]);
-    assert!(matches!(pipeline.poll(), Err(Error::Decode(_))));
+    assert!(matches!(pipeline.poll(), Err(PipelineError::Decode(_))));
 }
 
 #[test]
@@ -582,7 +582,7 @@ fn what_is_beyond_the_limit_is_said_before_the_last_batch_is_written() {
     pipeline.set_until(Some(Revision(2)));
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
     assert_eq!(batch(&mut pipeline).0, [1]);
-    assert!(matches!(pipeline.poll(), Err(Error::Beyond { .. })));
+    assert!(matches!(pipeline.poll(), Err(PipelineError::Beyond { .. })));
 }
 
 fn alarm(action: i32, member: MemberId, kind: i32) -> InternalRaftRequest {

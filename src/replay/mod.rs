@@ -166,7 +166,7 @@ impl Replay {
         };
         match &end {
             replica::End::Closed => fed.map_err(|fatal| failed(fatal.exit, &fatal))?,
-            replica::End::Pipeline(beyond @ pipeline::Error::Beyond { .. }) => {
+            replica::End::Pipeline(beyond @ pipeline::PipelineError::Beyond { .. }) => {
                 report.stopped_by = Some(beyond.to_string());
             }
             replica::End::Stopped

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::install::content_of;
 use super::standby::{Auth, Leases, Standby};
-use super::{BatchView, Error, Replica, WriteError};
+use super::{BatchView, CommitError, Replica, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::{Origin, Update};
 
@@ -29,8 +29,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Writes an update, users first, and applies it to [`Self::state`]. An entry that is
-    /// [too large](Error::TooLarge) leaves the replica as it was. Not cancel safe.
-    pub async fn apply(&mut self, update: Update) -> Result<(), Error> {
+    /// [too large](CommitError::TooLarge) leaves the replica as it was. Not cancel safe.
+    pub async fn apply(&mut self, update: Update) -> Result<(), CommitError> {
         let (origin, position, change) = (update.origin, update.position, update.change.clone());
         if change.has_users() {
             self.pipeline.state_mut().apply(&change);

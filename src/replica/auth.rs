@@ -3,7 +3,7 @@
 //! ```text
 //!          +--> read the store --> plan --> call, call, call --> as wanted
 //!          |      (if not known)             |
-//!          +------------- wait <--- failed, or nobody knows
+//!          +------------- wait <--- failed, or unanswered
 //! ```
 //!
 //! After the first read the store is known from our own calls. It is read again when a call is
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::standby::{Auth, Failure, read_store};
-use super::writer::Error;
+use super::writer::WriteError;
 use crate::etcd::backoff::Backoff;
 use crate::pipeline::plan::auth::{Access, AuthCall, Given, Shortfall, Store, Terms, reconcile};
 use crate::pipeline::resolve::{AuthState, DigestKey};
@@ -106,7 +106,7 @@ impl Reconciler {
         standby: &mut S,
         wanted: &AuthState,
         digest_key: &DigestKey,
-    ) -> Result<(), Error> {
+    ) -> Result<(), WriteError> {
         let now = Instant::now();
         if self.recheck_at.is_some_and(|at| at <= now) || self.late_until.is_some() {
             self.store = None;
@@ -130,7 +130,7 @@ impl Reconciler {
                 | Failure::Diverged(_)
                 | Failure::LeaseNotFound(_)
                 | Failure::Already(_)
-                | Failure::Refused(_)) => return Err(Error::Refused(failure)),
+                | Failure::Refused(_)) => return Err(WriteError::Refused(failure)),
             }
         }
     }

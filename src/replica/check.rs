@@ -1,7 +1,7 @@
 //! Compares the standby's keys with what the ledger knows of them, a page at a time between
 //! batches, and mends what others did to them. IO.
 //!
-//! Nothing else writes the keys of a stream, so whatever differs is somebody's mistake, or damage.
+//! Nothing else writes the keys of a stream, so a difference is a client's mistake, or damage.
 //! A key that is missing or has another value is taken from the primary's client URLs, if they are
 //! known, and only if that is the value that the ledger has the digest of.
 //!
@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::commit;
 use super::compare::{Difference, Found, differences};
 use super::standby::{Auth, Leases, Pages, Standby};
-use super::{Options, Replica, WriteError};
+use super::{CommitError, Options, Replica, WriteError};
 use crate::client::Members;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
@@ -24,17 +23,17 @@ use crate::pipeline::scope::Mode;
 
 /// Time between two pages: so the standby reads some 10 MB a second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
-/// The same while somebody waits for it.
+/// The same while `check --repair` waits for it.
 const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
 /// After the start, and after something was mended.
 const SOON: Duration = Duration::from_secs(60);
-/// How often to see whether somebody asks for a comparison.
+/// How often to see whether `check --repair` asks for a comparison.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 /// How often to put back the shared keys that other writers have deleted.
 const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
 /// Keys that are mended while batches wait.
 const MENDED_MAX: usize = 50;
-/// Comparisons for somebody who asks, as long as each of them mends something and leaves something.
+/// Comparisons for one request, as long as each of them mends something and leaves something.
 const PASSES_MAX: u32 = 5;
 
 /// When to look at what.
@@ -42,9 +41,9 @@ const PASSES_MAX: u32 = 5;
 pub(super) struct Checks {
     every: Option<Duration>,
     next: Instant,
-    /// When to see whether somebody asks.
+    /// When to look for a request.
     look: Instant,
-    /// Somebody has, and so many comparisons were made for that.
+    /// There is a request, and so many comparisons were made for that.
     asked: Option<u32>,
     /// Ranges of the standby that are still to be looked at, the next one last.
     rest: Vec<KeyRange>,
@@ -115,7 +114,7 @@ impl<S: Standby + Leases> Replica<S> {
         &mut self,
         primary: Option<&Members>,
         stop: &CancellationToken,
-    ) -> Result<(), commit::Error> {
+    ) -> Result<(), CommitError> {
         let now = Instant::now();
         if self.checks.put_back.is_some_and(|due| due <= now) {
             self.checks.put_back = Some(now + PUT_BACK_EVERY);
@@ -154,8 +153,8 @@ impl<S: Standby + Leases> Replica<S> {
     /// Compares everything now, and mends what differs, also users and roles.
     ///
     /// # Errors
-    /// If somebody else writes the stream, or the standby refuses.
-    pub async fn mend_all(&mut self, primary: &Members) -> Result<Checked, commit::Error>
+    /// If another process writes the stream, or the standby refuses.
+    pub async fn mend_all(&mut self, primary: &Members) -> Result<Checked, CommitError>
     where
         S: Auth,
     {
@@ -214,7 +213,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.checks.strayed_before = self.strayed;
     }
 
-    async fn finish_check(&mut self) -> Result<(), commit::Error> {
+    async fn finish_check(&mut self) -> Result<(), CommitError> {
         let checks = &mut self.checks;
         let now = Instant::now();
         checks.found.finished = Some(now);
@@ -299,7 +298,7 @@ impl<S: Standby + Leases> Replica<S> {
         &mut self,
         differences: Vec<Difference>,
         primary: Option<&Members>,
-    ) -> Result<(), commit::Error> {
+    ) -> Result<(), CommitError> {
         let count = differences.len();
         if count == 0 {
             return Ok(());

@@ -3,10 +3,10 @@
 
 use std::time::SystemTime;
 
-use super::Replica;
 use super::events::is_exact;
 use super::standby::{Failure, Leases, Link, Standby};
-use super::writer::{self, Written};
+use super::writer::Written;
+use super::{Replica, WriteError};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Exit;
 use crate::ledger::checkpoint::Checkpoint;
@@ -14,9 +14,9 @@ use crate::ledger::{Ledger, Record};
 use crate::pipeline::plan::{Batch, Nested, Update, Write, enough_txn_ops, list_max, nest};
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum CommitError {
     #[error(transparent)]
-    Standby(#[from] writer::Error),
+    Standby(#[from] WriteError),
     /// Not even the smallest part fits into a request.
     #[error("{0}")]
     TooLarge(Failure),
@@ -32,7 +32,7 @@ pub enum Error {
     Unfinished(RaftIndex),
 }
 
-impl Error {
+impl CommitError {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -47,7 +47,7 @@ impl<S: Standby + Leases> Replica<S> {
     /// an error the checkpoint says how far it came.
     ///
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
-    pub(super) async fn commit(&mut self, mut batches: Vec<Batch>) -> Result<Written, Error> {
+    pub(super) async fn commit(&mut self, mut batches: Vec<Batch>) -> Result<Written, CommitError> {
         batches.reverse();
         let mut all = Written::default();
         loop {
@@ -73,7 +73,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Writes the checkpoint as it is, with writes that stand for no change of the primary.
-    pub async fn repair(&mut self, writes: Vec<Write>) -> Result<(), Error> {
+    pub async fn repair(&mut self, writes: Vec<Write>) -> Result<(), CommitError> {
         let mut batch = self.batch(None);
         batch.repairs = writes;
         self.commit(vec![batch]).await.map(drop)
@@ -84,7 +84,10 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Writes a batch in one transaction; the inner error is that the standby refuses its size.
-    async fn commit_whole(&mut self, batch: &Batch) -> Result<Result<Written, Failure>, Error> {
+    async fn commit_whole(
+        &mut self,
+        batch: &Batch,
+    ) -> Result<Result<Written, Failure>, CommitError> {
         // A ledger that grows smaller does so beside whole states only.
         let mut takes_step = self.is_streaming();
         let mut chunk_refused = None;
@@ -99,11 +102,11 @@ impl<S: Standby + Leases> Replica<S> {
                     self.ledger.recorded(record);
                     self.advance(batch, next, written.revision);
                     return match chunk_refused {
-                        Some(failure) if !self.ledger.shrink() => Err(Error::Ledger(failure)),
+                        Some(failure) if !self.ledger.shrink() => Err(CommitError::Ledger(failure)),
                         _ => Ok(Ok(written)),
                     };
                 }
-                Err(writer::Error::Refused(
+                Err(WriteError::Refused(
                     failure @ (Failure::TooLarge(_) | Failure::TooManyOps(_)),
                 )) => {
                     if !record.has_chunk() {

@@ -15,11 +15,11 @@
 
 use bytes::Bytes;
 
-use super::commit::{self, now};
+use super::commit::now;
 use super::leased::Attaching;
 use super::standby::{Failure, Leases, Standby};
-use super::writer::{self, LeaseCall, Writer, Written};
-use super::{Options, Replica};
+use super::writer::{LeaseCall, Writer, Written};
+use super::{CommitError, Options, Replica, WriteError};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
@@ -41,7 +41,7 @@ pub(super) struct Deleting<'a, S> {
 impl<S: Standby + Leases> Deleting<'_, S> {
     /// Does all that is left of the deletion that the checkpoint names, and writes the checkpoint
     /// that is past it.
-    pub(super) async fn finish(&mut self) -> Result<Written, writer::Error> {
+    pub(super) async fn finish(&mut self) -> Result<Written, WriteError> {
         let Some(deletion) = self.checkpoint.deletion.clone() else {
             return Ok(Written::default());
         };
@@ -56,7 +56,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         Ok(written)
     }
 
-    async fn attach(&mut self, deletion: &Deletion) -> Result<(), writer::Error> {
+    async fn attach(&mut self, deletion: &Deletion) -> Result<(), WriteError> {
         let lease = deletion.lease;
         let Some(doomed) = self.doomed(deletion).await? else {
             self.checkpoint.phase = Phase::BY_CONTENT;
@@ -75,7 +75,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     }
 
     /// The standby's keys that are to go, ascending; None if the journals are damaged.
-    async fn doomed(&mut self, deletion: &Deletion) -> Result<Option<Vec<Bytes>>, writer::Error> {
+    async fn doomed(&mut self, deletion: &Deletion) -> Result<Option<Vec<Bytes>>, WriteError> {
         let mut deletes = Vec::new();
         for number in self.checkpoint.ledger.next_journal..deletion.next_journal {
             let key = reserved::ledger_journal(&self.options.stream, number);
@@ -97,7 +97,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
 
     /// The keys in these ranges. Keys between them are read, too, but for
     /// long stretches.
-    async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, writer::Error> {
+    async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, WriteError> {
         let mut keys = Vec::new();
         let mut next = ranges.iter().next().map(|range| range.start().clone());
         while let Some(start) = next {
@@ -114,7 +114,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     }
 
     /// Writes with the checkpoint.
-    pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, writer::Error> {
+    pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
         self.checkpoint.batch += 1;
         self.checkpoint.time = now();
         // This transaction and the end of the lease make events in revisions of their own.
@@ -123,7 +123,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
             .note_merged(self.checkpoint.revision, reached);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "keys to delete".to_owned();
-            return Err(writer::Error::Refused(Failure::TooManyOps(why)));
+            return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         self.writer.write(writes, self.checkpoint.encode()).await
     }
@@ -135,14 +135,14 @@ impl<S: Standby + Leases> Replica<S> {
         &mut self,
         batch: &Batch,
         refused: Failure,
-    ) -> Result<Written, commit::Error> {
+    ) -> Result<Written, CommitError> {
         let (change, scope) = (batch.change(), &self.options.scope);
         let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
         let entry = batch.updates().last().filter(|_| only_deletes);
         let Some((Origin::Entry(term, fingerprint), position)) =
             entry.map(|entry| (entry.origin, entry.position))
         else {
-            return Err(commit::Error::TooLarge(refused));
+            return Err(CommitError::TooLarge(refused));
         };
         let digest_key = self.pipeline.state().digest_key();
         let mut record = self.ledger.journals_ahead(change.clone(), digest_key);
@@ -174,7 +174,7 @@ impl<S: Standby + Leases> Replica<S> {
         let written = deleting.finish().await?;
         let checkpoint = deleting.checkpoint;
         if checkpoint.index != position.index {
-            return Err(commit::Error::Unfinished(position.index));
+            return Err(CommitError::Unfinished(position.index));
         }
         self.ledger.recorded(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::commit;
 use super::standby::{Failure, Leases, Pages, Standby};
-use super::{Replica, writer};
+use super::{CommitError, Replica, WriteError};
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
@@ -22,7 +21,7 @@ impl<S: Standby + Leases> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe; the next process goes on.
-    pub(super) async fn detach_keys(&mut self) -> Result<(), commit::Error> {
+    pub(super) async fn detach_keys(&mut self) -> Result<(), CommitError> {
         let Some(ended) = self.checkpoint.detaching else {
             return Ok(());
         };
@@ -70,14 +69,14 @@ impl<S: Standby + Leases> Replica<S> {
         &mut self,
         keys: &[Bytes],
         missing: &mut BTreeSet<Bytes>,
-    ) -> Result<(), commit::Error> {
+    ) -> Result<(), CommitError> {
         let puts = keys
             .iter()
             .map(|key| Write::attach(key.clone(), LeaseId(0)));
         match self.repair(puts.collect()).await {
             Ok(()) => Ok(()),
             // One ran out since it was read.
-            Err(commit::Error::Standby(writer::Error::Refused(Failure::Diverged(_)))) => {
+            Err(CommitError::Standby(WriteError::Refused(Failure::Diverged(_)))) => {
                 missing.extend(keys.iter().cloned());
                 Ok(())
             }

@@ -1,7 +1,7 @@
 //! Why a replica stopped following.
 
 use super::standby::Failure;
-use super::{commit, writer};
+use super::{CommitError, WriteError};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Halt};
 use crate::pipeline;
@@ -20,12 +20,12 @@ pub enum End {
     #[error("the input was closed")]
     Closed,
     #[error(transparent)]
-    Pipeline(#[from] pipeline::Error),
+    Pipeline(#[from] pipeline::PipelineError),
     /// A member of the primary runs a release whose rules are not known.
     #[error(transparent)]
     Version(#[from] UnknownVersion),
     #[error(transparent)]
-    Write(#[from] commit::Error),
+    Write(#[from] CommitError),
     #[error("entry {index} does not fit into a request of the standby: {failure}")]
     TooLarge {
         index: RaftIndex,
@@ -47,8 +47,8 @@ impl End {
     }
 }
 
-impl From<writer::Error> for End {
-    fn from(error: writer::Error) -> Self {
+impl From<WriteError> for End {
+    fn from(error: WriteError) -> Self {
         Self::Write(error.into())
     }
 }

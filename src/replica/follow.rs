@@ -20,7 +20,7 @@ use super::chain::LINKS_MAX;
 use super::proof::History;
 use super::standby::{Auth, Leases, Standby};
 use super::view::BatchView;
-use super::{End, Replica, commit, writer};
+use super::{CommitError, End, Replica, writer};
 use crate::client::Members;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::plan::{Batch, Update};
@@ -167,7 +167,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Asks the pipeline for the next step, and shows what it has found.
-    fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::Error> {
+    fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::PipelineError> {
         self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
         self.report_disagreements();
@@ -347,15 +347,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         written.map_err(|error| self.end_of(error))
     }
 
-    fn end_of(&self, error: commit::Error) -> End {
+    fn end_of(&self, error: CommitError) -> End {
         match error {
-            commit::Error::TooLarge(failure) => End::TooLarge {
+            CommitError::TooLarge(failure) => End::TooLarge {
                 index: self.checkpoint.index.next(),
                 failure,
             },
-            error @ (commit::Error::Standby(_)
-            | commit::Error::Ledger(_)
-            | commit::Error::Unfinished(_)) => error.into(),
+            error @ (CommitError::Standby(_)
+            | CommitError::Ledger(_)
+            | CommitError::Unfinished(_)) => error.into(),
         }
     }
 

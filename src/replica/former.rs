@@ -8,10 +8,10 @@
 //! It revokes one at a time, as a revoke has no guard: one that arrives after a promotion would
 //! delete the keys of a live lease.
 
-use super::Replica;
 use super::standby::{Leases, Standby};
 use super::ttls::RAISED_MAX;
-use super::writer::{self, LeaseCall};
+use super::writer::LeaseCall;
+use super::{Replica, WriteError};
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 
@@ -40,7 +40,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Revokes the next one, if any is left.
-    pub(super) async fn end_former_lease(&mut self) -> Result<(), writer::Error> {
+    pub(super) async fn end_former_lease(&mut self) -> Result<(), WriteError> {
         let Some(lease) = self.former.pop() else {
             return Ok(());
         };

@@ -1,7 +1,7 @@
 //! Leases that clients of the primary have, kept alive in the standby until the clients come.
 //!
 //! They are granted while clients still write to the primary, and renewed from then on, so the time
-//! in which nobody can write does not depend on their number.
+//! in which no client can write does not depend on their number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

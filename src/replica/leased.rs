@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
+use super::WriteError;
 use super::standby::Failure;
-use super::writer;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::plan::Write;
 
@@ -37,19 +37,16 @@ impl Attaching {
     }
 
     /// Passes on an error that is not about a missing key or the size.
-    pub(super) fn settle(
-        &mut self,
-        written: Result<(), writer::Error>,
-    ) -> Result<(), writer::Error> {
+    pub(super) fn settle(&mut self, written: Result<(), WriteError>) -> Result<(), WriteError> {
         let mut part = self.parts.pop().unwrap_or_default();
         match written {
-            Err(writer::Error::Refused(
+            Err(WriteError::Refused(
                 Failure::Diverged(_) | Failure::TooLarge(_) | Failure::TooManyOps(_),
             )) if part.len() > 1 => {
                 let second = part.split_off(part.len() / 2);
                 self.parts.extend([second, part]);
             }
-            Err(writer::Error::Refused(Failure::Diverged(_))) => {
+            Err(WriteError::Refused(Failure::Diverged(_))) => {
                 self.missing.extend(part.into_iter().map(|(key, _)| key));
             }
             written => return written,

@@ -76,7 +76,7 @@ pub use check::Checked;
 pub use claim::{
     Claim, Contact, ContactError, Found, Wanted, check_not_promoted, first_contact, if_unreadable,
 };
-pub use commit::Error;
+pub use commit::CommitError;
 pub use end::End;
 pub use follow::Input;
 pub use kept::Kept;
@@ -88,7 +88,7 @@ pub use recorded::{Known, known, state_at};
 pub use rejoin::Rejoining;
 pub use signal::Signal;
 pub use view::{BatchView, Shown, View};
-pub use writer::{Error as WriteError, Writer, Written};
+pub use writer::{WriteError, Writer, Written};
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -193,7 +193,7 @@ impl<S: Standby> Replica<S> {
     ///
     /// # Cancel safety
     /// Not cancel safe.
-    pub async fn restart(&mut self) -> Result<(), Error>
+    pub async fn restart(&mut self) -> Result<(), CommitError>
     where
         S: standby::Leases,
     {

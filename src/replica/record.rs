@@ -11,7 +11,7 @@ use crate::pipeline::reserved;
 pub async fn read_record(
     standby: &mut impl Standby,
     stream: &str,
-) -> Result<Option<(Result<StreamRecord, checkpoint::Error>, Guard)>, Failure> {
+) -> Result<Option<(Result<StreamRecord, checkpoint::CheckpointError>, Guard)>, Failure> {
     if let Some(stored) = standby.read(&reserved::checkpoint_key(stream)).await? {
         let guard = Guard::WrittenAt(stored.mod_revision);
         return Ok(Some((StreamRecord::decode(&stored.value), guard)));
@@ -29,7 +29,7 @@ pub async fn read_record(
 
 /// The checkpoint of a stream that goes on. A command that finds a promotion ends with `promoted`.
 pub fn following(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
-    Checkpoint::decode(record).map_err(|why| match why == checkpoint::Error::Promoted {
+    Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
         true => Fatal::new(promoted, why),
         false => Fatal::new(Exit::ForeignCheckpoint, why),
     })

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use super::commit::now;
 use super::events::is_seen;
 use super::leased::Attaching;
-use super::read_record;
 use super::standby::{Failure, Guard, Standby};
-use super::writer::{self, Writer};
+use super::writer::Writer;
+use super::{WriteError, read_record};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger;
@@ -66,7 +66,7 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Takes keys off their leases. Returns those that are gone.
-    pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, writer::Error> {
+    pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
         let mut attaching = Attaching::new(keys);
         while let Some(puts) = attaching.next_puts() {
@@ -76,7 +76,7 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Notes that it holds `state`, as a standby does; from then on it is one.
-    pub async fn finish(mut self, state: &PrimaryState) -> Result<(), writer::Error> {
+    pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
         if !self.is_cleared {
             self.note(Vec::new()).await?;
         }
@@ -96,7 +96,7 @@ impl<S: Standby> Rejoining<S> {
     }
 
     /// Writes with a checkpoint that says that nothing counts yet.
-    async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), writer::Error> {
+    async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));
         }
@@ -114,12 +114,12 @@ impl<S: Standby> Rejoining<S> {
         &mut self,
         writes: Vec<Write>,
         checkpoint: Checkpoint,
-    ) -> Result<(), writer::Error> {
+    ) -> Result<(), WriteError> {
         self.batch += 1;
         let has_events = writes.iter().any(is_seen);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "what the old primary holds".to_owned();
-            return Err(writer::Error::Refused(Failure::TooManyOps(why)));
+            return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let checkpoint = Checkpoint {
             batch: self.batch,

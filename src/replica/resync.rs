@@ -10,7 +10,7 @@ use crate::replica::if_unreadable;
 use crate::replica::standby::{Answer, Etcd, Failure, Guard, Standby, Transaction};
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum ResyncError {
     #[error("ask the standby: {0}")]
     Standby(#[from] Failure),
     #[error(
@@ -21,7 +21,7 @@ pub enum Error {
     #[error("read the checkpoint of stream {stream:?}: {why}; {}", if_unreadable(.stream))]
     Unreadable {
         stream: String,
-        why: checkpoint::Error,
+        why: checkpoint::CheckpointError,
     },
     /// A process writes faster than we ask.
     #[error(
@@ -44,8 +44,9 @@ const LONGEST_WAIT: Duration = Duration::from_millis(200);
 /// Returns the checkpoint that was taken back.
 ///
 /// # Errors
-/// [`Error`]. Nothing is changed then, unless an answer was lost; doing it again does no harm.
-pub async fn resync(mut standby: Etcd, stream: &str) -> Result<Checkpoint, Error> {
+/// [`ResyncError`]. Nothing is changed then, unless an answer was lost; doing it again does no
+/// harm.
+pub async fn resync(mut standby: Etcd, stream: &str) -> Result<Checkpoint, ResyncError> {
     standby.cluster().reach().await?;
     mark(&mut standby, stream, None).await
 }
@@ -55,7 +56,7 @@ pub async fn mark<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: Option<&Holder>,
-) -> Result<Checkpoint, Error> {
+) -> Result<Checkpoint, ResyncError> {
     change(standby, stream, holder, Checkpoint::wants_resync).await
 }
 
@@ -65,7 +66,7 @@ pub async fn disown<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: &Holder,
-) -> Result<Checkpoint, Error> {
+) -> Result<Checkpoint, ResyncError> {
     change(standby, stream, Some(holder), Checkpoint::disown).await
 }
 
@@ -75,7 +76,7 @@ pub async fn supersede<S: Standby>(
     standby: &mut S,
     stream: &str,
     holder: &Holder,
-) -> Result<Checkpoint, Error> {
+) -> Result<Checkpoint, ResyncError> {
     change(standby, stream, Some(holder), |_| {}).await
 }
 
@@ -84,23 +85,23 @@ async fn change<S: Standby>(
     stream: &str,
     holder: Option<&Holder>,
     apply: impl Fn(&mut Checkpoint),
-) -> Result<Checkpoint, Error> {
+) -> Result<Checkpoint, ResyncError> {
     let key = reserved::checkpoint_key(stream);
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     for _ in 0..ATTEMPTS_MAX {
         let stored = standby.read(&key).await?;
-        let stored = stored.ok_or_else(|| Error::NoStream(stream.to_owned()))?;
+        let stored = stored.ok_or_else(|| ResyncError::NoStream(stream.to_owned()))?;
         let found = Checkpoint::decode(&stored.value).map_err(|why| {
             let stream = stream.to_owned();
-            match why == checkpoint::Error::Promoted {
-                true => Error::NoStream(stream),
-                false => Error::Unreadable { stream, why },
+            match why == checkpoint::CheckpointError::Promoted {
+                true => ResyncError::NoStream(stream),
+                false => ResyncError::Unreadable { stream, why },
             }
         })?;
         let mut marked = found.clone();
         apply(&mut marked);
         if marked.resync && found.scope.mode == Mode::ZooKeeper {
-            return Err(Error::NoSnapshots(stream.to_owned()));
+            return Err(ResyncError::NoSnapshots(stream.to_owned()));
         }
         marked.writer = fastrand::u64(1..);
         marked.batch = 0;
@@ -117,5 +118,5 @@ async fn change<S: Standby>(
             Answer::GuardFailed => tokio::time::sleep(backoff.next_wait()).await,
         }
     }
-    Err(Error::Busy(ATTEMPTS_MAX))
+    Err(ResyncError::Busy(ATTEMPTS_MAX))
 }

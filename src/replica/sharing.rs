@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::leased::Attaching;
 use super::standby::{Leases, Standby};
-use super::{Error, Replica, WriteError};
+use super::{CommitError, Replica, WriteError};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Phase;
@@ -16,7 +16,7 @@ const KEYS_AT_ONCE: usize = 500;
 
 impl<S: Standby + Leases> Replica<S> {
     /// Puts the stream's keys back that other writers have deleted.
-    pub(super) async fn put_back_deleted(&mut self) -> Result<(), Error> {
+    pub(super) async fn put_back_deleted(&mut self) -> Result<(), CommitError> {
         let deleted = self.shown.neighbours.deleted.send_replace([].into());
         let is_ours = |name: &Bytes| {
             let key = self.options.scope.to_primary(name);
@@ -27,14 +27,14 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     /// Writes keys again from their copies, where no other writer's key is in the way.
-    pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), Error> {
+    pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
         for some in keys.chunks(KEYS_AT_ONCE) {
             // A key without a copy is skipped: its batch is still to come.
             let mut puts =
                 Attaching::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
             while let Some(writes) = puts.next_puts() {
                 puts.settle(match Box::pin(self.repair(writes)).await {
-                    Err(Error::Standby(refused @ WriteError::Refused(_))) => Err(refused),
+                    Err(CommitError::Standby(refused @ WriteError::Refused(_))) => Err(refused),
                     written => Ok(written?),
                 })?;
             }
@@ -44,7 +44,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Deletes all shared keys of the stream. Each needs a condition of its own, so one transaction
     /// may not hold them.
-    pub(super) async fn withdraw_all(&mut self) -> Result<(), Error> {
+    pub(super) async fn withdraw_all(&mut self) -> Result<(), CommitError> {
         let scope = Arc::clone(&self.options.scope);
         if !scope.is_shared() {
             return Ok(());

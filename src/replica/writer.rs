@@ -31,7 +31,7 @@ use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum WriteError {
     /// Another process moved the checkpoint. Nothing of the batch was written.
     #[error(
         "another process writes this stream: the checkpoint {} is {found}; two processes must \
@@ -55,7 +55,7 @@ pub enum Error {
     Refused(Failure),
 }
 
-impl Error {
+impl WriteError {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -67,8 +67,8 @@ impl Error {
     }
 }
 
-impl From<Error> for Fatal {
-    fn from(error: Error) -> Self {
+impl From<WriteError> for Fatal {
+    fn from(error: WriteError) -> Self {
         Self::new(error.exit(), error)
     }
 }
@@ -139,7 +139,7 @@ impl<S: Standby> Writer<S> {
     /// Writes a batch and its record; waits as long as waiting can help.
     ///
     /// # Errors
-    /// [`Error::Refused`] with [`Failure::TooLarge`] or [`Failure::TooManyOps`] if it must be
+    /// [`WriteError::Refused`] with [`Failure::TooLarge`] or [`Failure::TooManyOps`] if it must be
     /// split; every other error ends the stream.
     ///
     /// # Cancel safety
@@ -148,7 +148,7 @@ impl<S: Standby> Writer<S> {
         &mut self,
         writes: Vec<Nested<Write>>,
         record: Vec<u8>,
-    ) -> Result<Written, Error> {
+    ) -> Result<Written, WriteError> {
         let checkpoint = record.into();
         self.write_chain(Link { checkpoint, writes }, Vec::new())
             .await
@@ -156,7 +156,11 @@ impl<S: Standby> Writer<S> {
 
     /// The same for several batches, each in a revision of its own. A chain that was applied in
     /// part is sent again whole.
-    pub async fn write_chain(&mut self, first: Link, links: Vec<Link>) -> Result<Written, Error> {
+    pub async fn write_chain(
+        &mut self,
+        first: Link,
+        links: Vec<Link>,
+    ) -> Result<Written, WriteError> {
         let transaction = Transaction {
             guard: self.guard,
             checkpoint_key: self.key.clone(),
@@ -185,7 +189,7 @@ impl<S: Standby> Writer<S> {
                     let enough = self.standby.enough_bytes(&transaction);
                     let what =
                         format!("{what}; --max-request-bytes={enough} on the standby is enough");
-                    return Err(Error::Refused(Failure::TooLarge(what)));
+                    return Err(WriteError::Refused(Failure::TooLarge(what)));
                 }
                 Err(
                     failure @ (Failure::TooManyOps(_)
@@ -193,7 +197,7 @@ impl<S: Standby> Writer<S> {
                     | Failure::LeaseNotFound(_)
                     | Failure::Already(_)
                     | Failure::Refused(_)),
-                ) => return Err(Error::Refused(failure)),
+                ) => return Err(WriteError::Refused(failure)),
             }
         };
         self.guard = Guard::WrittenAt(revision);
@@ -202,7 +206,7 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Makes sure that the stream is still ours, before something that no transaction can guard.
-    pub async fn check(&mut self) -> Result<(), Error> {
+    pub async fn check(&mut self) -> Result<(), WriteError> {
         self.settle(&[]).await?;
         self.recovered();
         Ok(())
@@ -210,7 +214,11 @@ impl<S: Standby> Writer<S> {
 
     /// Raises the standby's revision to this one, as long as the stream is ours; waits as long as
     /// waiting can help. The revision then.
-    pub(super) async fn raise_revision(&mut self, stream: &str, to: i64) -> Result<i64, Error> {
+    pub(super) async fn raise_revision(
+        &mut self,
+        stream: &str,
+        to: i64,
+    ) -> Result<i64, WriteError> {
         let padding = reserved::padding_key(stream);
         let record = self
             .written_at()
@@ -230,7 +238,7 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads one value, waiting as long as waiting can help.
-    pub async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Error> {
+    pub async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, WriteError> {
         loop {
             match self.standby.read(key).await {
                 Ok(stored) => return Ok(stored),
@@ -240,7 +248,7 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads the value of a key of any size, as [`Writer::read`].
-    pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
+    pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, WriteError> {
         let range = KeyRange::single(key);
         loop {
             // Of a single key the answer may be as large as etcd makes one.
@@ -256,7 +264,7 @@ impl<S: Standby> Writer<S> {
         &mut self,
         range: &KeyRange,
         limit: usize,
-    ) -> Result<Vec<(Bytes, [Revision; 2])>, Error> {
+    ) -> Result<Vec<(Bytes, [Revision; 2])>, WriteError> {
         loop {
             match self.standby.read_revisions(range, limit).await {
                 Ok(found) => return Ok(found),
@@ -266,7 +274,7 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Reads the next page, as [`Writer::read`].
-    pub(super) async fn page(&mut self, pages: &mut Pages) -> Result<Vec<KeyValue>, Error> {
+    pub(super) async fn page(&mut self, pages: &mut Pages) -> Result<Vec<KeyValue>, WriteError> {
         loop {
             match pages.next(&mut self.standby).await {
                 Ok(page) => {
@@ -280,7 +288,7 @@ impl<S: Standby> Writer<S> {
 
     /// Finds out whether the last of the records `ours` was written: the revision in which it was,
     /// or none if the checkpoint is still an earlier one of ours.
-    async fn settle(&mut self, ours: &[&Bytes]) -> Result<Option<i64>, Error> {
+    async fn settle(&mut self, ours: &[&Bytes]) -> Result<Option<i64>, WriteError> {
         let key = self.key.clone();
         match (self.read(&key).await?, self.guard) {
             (Some(stored), _) if ours.last() == Some(&&stored.value) => {
@@ -293,20 +301,20 @@ impl<S: Standby> Writer<S> {
             (None, Guard::SeparatePromotion(_) | Guard::NothingThere | Guard::NoRecord) => Ok(None),
             (Some(stored), _) => Err(self.moved(&stored)),
             (None, Guard::WrittenAt(_)) => match self.read(&request::promotion_key(&key)).await? {
-                Some(_) => Err(Error::Promoted),
-                None => Err(Error::Emptied { key }),
+                Some(_) => Err(WriteError::Promoted),
+                None => Err(WriteError::Emptied { key }),
             },
         }
     }
 
     /// The guard failed, and yet the checkpoint is the one that we know.
-    fn never_ours(&self) -> Error {
+    fn never_ours(&self) -> WriteError {
         match self.guard {
             Guard::WrittenAt(_) => self.fenced("changed and changed back"),
             Guard::SeparatePromotion(_) | Guard::NoRecord => {
                 self.fenced("gone already, with a promotion in its place")
             }
-            Guard::NothingThere => Error::Refused(Failure::Refused(
+            Guard::NothingThere => WriteError::Refused(Failure::Refused(
                 "keys appeared in it since it was found empty; a standby must be empty at first \
                  contact"
                     .to_owned(),
@@ -315,31 +323,31 @@ impl<S: Standby> Writer<S> {
     }
 
     /// Another process wrote the stored record.
-    fn moved(&self, stored: &Stored) -> Error {
+    fn moved(&self, stored: &Stored) -> WriteError {
         match Checkpoint::decode(&stored.value) {
             Ok(record) => {
                 let found = describe(&record, stored.mod_revision);
                 match record.holder {
-                    Some(_) => Error::TakenOver { found },
+                    Some(_) => WriteError::TakenOver { found },
                     None => self.fenced(&found),
                 }
             }
-            Err(checkpoint::Error::Promoted) => Error::Promoted,
+            Err(checkpoint::CheckpointError::Promoted) => WriteError::Promoted,
             Err(error) => self.fenced(&format!("unreadable ({error})")),
         }
     }
 
-    fn fenced(&self, found: &str) -> Error {
-        Error::Fenced {
+    fn fenced(&self, found: &str) -> WriteError {
+        WriteError::Fenced {
             key: self.key.clone(),
             found: found.to_owned(),
         }
     }
 
     /// Waits before the next attempt, unless the standby has refused for good.
-    async fn bear(&mut self, failure: Failure) -> Result<(), Error> {
+    async fn bear(&mut self, failure: Failure) -> Result<(), WriteError> {
         if let Failure::Refused(_) = failure {
-            return Err(Error::Refused(failure));
+            return Err(WriteError::Refused(failure));
         }
         self.wait(&failure).await;
         Ok(())
@@ -376,7 +384,7 @@ pub(super) enum LeaseCall {
 impl<S: Standby + Leases> Writer<S> {
     /// Calls until it is done, as long as the stream is ours; waits as long as waiting can help. No
     /// guard goes with it, so a late copy must do no harm.
-    pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), Error> {
+    pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), WriteError> {
         loop {
             self.settle(&[]).await?;
             let done = match call {

@@ -127,7 +127,7 @@ impl Board {
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
-        // Whoever held it only assigned fields.
+        // Its holders only assigned fields.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -10,7 +10,7 @@ use crate::tls::Tls;
 pub struct CertificatesPage {
     /// `peer`, `standby`, `primary` or `status`.
     pub link: String,
-    /// False if anybody at the other end is believed.
+    /// False if the other end is not verified.
     pub is_verified: bool,
     /// When the first of its certificates expires, in seconds since 1970.
     pub expires: Option<u64>,

@@ -41,7 +41,7 @@ const TEXT_CHARS_MAX: usize = 1_000;
 
 impl Events {
     fn held(&self) -> MutexGuard<'_, VecDeque<Happened>> {
-        // Whoever held it only added or removed whole events.
+        // Its holders only added or removed whole events.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

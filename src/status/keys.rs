@@ -17,7 +17,7 @@ use crate::pipeline::scope::Scope;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage {
-    /// None where --primary-endpoints is missing, or nobody answers there.
+    /// None where --primary-endpoints is missing, or no member answers there.
     pub primary: Option<u64>,
     pub standby: Option<u64>,
 }

@@ -230,7 +230,7 @@ fn raft(
         leader_commit: learner.leader_commit.0,
         applied: apply.resolved.0.max(apply.durable.0),
         durable,
-        // Entries that only wait for the next revision are not missed by anybody.
+        // Entries that only wait for the next revision are not missed by any client.
         covered: durable.max(board.replica.covered.borrow().0),
         acknowledged: learner.acknowledged.0,
         term: learner.term.0,

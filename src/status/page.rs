@@ -57,7 +57,7 @@ pub struct Page {
     /// The members of the primary, this learner among them with the URLs of all its replicas.
     #[serde(default)]
     pub members: Vec<MemberPage>,
-    /// True if somebody made us a voter of the primary, which must be undone.
+    /// True if we were made a voter of the primary, which must be undone.
     pub is_voter: bool,
     /// True if the primary is frozen for a switch-over.
     pub is_frozen: bool,
@@ -150,7 +150,7 @@ pub struct HeadroomPage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CheckPage {
     pub keys: usize,
-    /// Keys that somebody else had changed.
+    /// Keys that another client had changed.
     pub differed: usize,
     /// Those of them that could not be mended.
     pub left: usize,

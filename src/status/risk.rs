@@ -98,7 +98,7 @@ mod tests {
         let headroom = page.headroom.unwrap();
         assert_eq!((headroom.entries, headroom.seconds), (4_950, Some(495.0)));
 
-        // Nobody says what the primary writes now, but what is missing has been so for longer.
+        // No member says what the primary writes now, but what is missing has been so for longer.
         let halted = Halt::new(Exit::Halted, &"x");
         board.phase.send_replace(Phase::Halted(halted));
         let page = Page::of(&board, now + Duration::from_secs(60));

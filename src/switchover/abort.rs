@@ -50,7 +50,7 @@ pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Resul
     }
 }
 
-/// False if somebody has fenced the standby since it was looked at.
+/// False if another command has fenced the standby since it was looked at.
 async fn thaw_unless_fenced(
     clusters: &Clusters,
     cluster: ClusterId,

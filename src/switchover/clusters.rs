@@ -97,7 +97,7 @@ impl Clusters {
         stream::checkpoint(standby, &self.stream).await
     }
 
-    /// Takes the stream from whoever writes it.
+    /// Takes the stream from its writer.
     pub(super) async fn replica(
         &self,
         mut standby: Etcd,

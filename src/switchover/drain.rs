@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A member without a quorum still gives a snapshot of its database, from etcd 3.5 on. It does not
-//! let anybody log in with a password, but a certificate will do.
+//! let a user log in with a password, but a certificate will do.
 
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ fn survivor<'a>(
     known: &'a Known,
     held: &Checkpoint,
 ) -> Option<(&'a str, &'a Status)> {
-    // One that takes writes is ahead all the time, and whoever forces a promotion knows it.
+    // One that takes writes is ahead all the time, and an operator who forces a promotion knows it.
     if clusters.remains.accepts_loss || known.primary.takes_writes() {
         return None;
     }

@@ -31,7 +31,7 @@ use crate::snapshot::{self, Contents, DbFile, Raft};
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
     pub(super) cluster: ClusterId,
-    /// Nobody knows of a saved snapshot.
+    /// Unknown for a saved snapshot.
     around: Option<Around>,
 }
 
@@ -57,7 +57,7 @@ struct View {
 const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// etcd's words to somebody who may not have a snapshot.
+/// etcd's words to a user who may not have a snapshot.
 const REFUSALS: [&str; 3] = [
     "permission denied",
     "user name is empty",
@@ -65,7 +65,7 @@ const REFUSALS: [&str; 3] = [
 ];
 
 /// Fetches a snapshot from the first member that gives one. `ours`: a key that may be written
-/// there, so that nobody must wait for a client of a primary of 3.4.
+/// there, so that we need not wait for a client of a primary of 3.4.
 pub(super) async fn fetch(
     primary: &Client,
     file: &File,

@@ -28,7 +28,7 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<
     let user = noted.or_else(|| clusters.user().map(promoted_user));
     let us = client.session.credentials().map(|ours| &ours.name);
     let is_us = us == user.as_ref();
-    // Whoever removes itself can do nothing afterwards.
+    // A user that removes itself can do nothing afterwards.
     if !is_us {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }

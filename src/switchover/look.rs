@@ -20,7 +20,7 @@ pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
     let is_open = promotion
         .as_ref()
         .is_some_and(|(record, _)| record.is_open());
-    // It may take writes again since, and nobody told the standby.
+    // It may take writes again since, and the checkpoint does not show that.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
     let known = Known {

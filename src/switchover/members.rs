@@ -1,9 +1,9 @@
 //! Whether the members of a cluster hold the same. IO.
 //!
-//! Members of etcd do drift apart, by faults of etcd or of a disk, and nobody notices until the one
-//! that is off becomes the leader. Each is asked for a digest of its own database at one revision.
-//! It writes nothing while it computes that, so they are asked one after the other, and the leader
-//! last.
+//! Members of etcd do drift apart, by faults of etcd or of a disk, and that goes unnoticed until
+//! the one that is off becomes the leader. Each is asked for a digest of its own database at one
+//! revision. It writes nothing while it computes that, so they are asked one after the other, and
+//! the leader last.
 //!
 //! # Source
 //! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on what is compacted.

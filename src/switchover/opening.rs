@@ -1,5 +1,5 @@
-//! From a fenced standby to one that clients can use. Each step may be repeated, so whoever comes
-//! next goes on where the last one ended.
+//! From a fenced standby to one that clients can use. Each step may be repeated, so the command
+//! that comes next goes on where the last one ended.
 
 use super::advice::Advice;
 use super::steps::Steps;

@@ -33,7 +33,7 @@ pub async fn promote(
     mut show: impl FnMut(&Done),
 ) -> Result<Report, Fatal> {
     match Box::pin(promote_alone(clusters, known, Steps::new(&mut show))).await {
-        // Whoever takes the stream from us has no record before the next step.
+        // A command that takes the stream from us has no record before the next step.
         Err(error) if error.exit == Exit::Fenced => {
             Err(told(clusters).await.unwrap_or_else(|| {
                 let message = format!("somebody else was faster: run this again ({error})");
@@ -44,7 +44,7 @@ pub async fn promote(
     }
 }
 
-/// What to say if somebody else was faster.
+/// The error if another command was faster.
 pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
     let (_, mut standby, _) = clusters.let_in().await.ok()?;
     let (record, _) = clusters.promotion(&mut standby).await.ok()??;
@@ -57,7 +57,7 @@ pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
     Some(Fatal::new(Exit::Fenced, message))
 }
 
-/// The same. Only [`told`] knows whether an error means that somebody else was faster.
+/// The same. Only [`told`] knows whether an error means that another command was faster.
 pub(super) async fn promote_alone(
     clusters: &Clusters,
     known: &Known,

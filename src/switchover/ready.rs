@@ -217,7 +217,7 @@ pub async fn clients(
     Ok((advice, found.locked_out))
 }
 
-/// Does what takes long and disturbs nobody, and ends with a standby that follows closely.
+/// Does what takes long and disturbs no client, and ends with a standby that follows closely.
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Each run freezes the primary by alarms of its own, and clears no others. So one that fails can
-//! always clear them: a primary that somebody else has frozen, too, stays so.
+//! always clear them: a primary that another run has frozen, too, stays so.
 
 use std::time::{Duration, Instant};
 
@@ -133,7 +133,7 @@ async fn freeze_and_open(
         Ok(replica) => replica,
         Err(error) => return Err(Box::pin(thawed(clusters, own, &error)).await),
     };
-    // From now on somebody else may go on with the promotion, and rely on our alarms.
+    // From now on another run may go on with the promotion, and rely on our alarms.
     let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
     let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
     let mut promoting = fenced.map_err(stays_frozen)?;
@@ -208,7 +208,7 @@ async fn freeze(
     }
 }
 
-/// Clears our own alarms after an error, unless somebody else promotes the standby, and says
+/// Clears our own alarms after an error, unless another run promotes the standby, and says
 /// what came of it.
 async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let now = match Box::pin(thaw_own(clusters, own)).await {
@@ -244,7 +244,7 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
     };
     let thaw = match begin_thaw(clusters).await {
         Ok(thaw) => thaw,
-        // Nobody can promote it now, and the primary is not to wait for it.
+        // It cannot be promoted now, and the primary is not to wait for it.
         Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
         Err(failure) => return Err(failure.into()),
     };

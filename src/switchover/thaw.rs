@@ -1,4 +1,4 @@
-//! Clients write to one cluster only: whoever lets a frozen primary take writes again, and whoever
+//! Clients write to one cluster only: a command that thaws the primary, and one that
 //! opens the standby, find each other. IO.
 //!
 //! ```text
@@ -27,10 +27,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long a standby that was just fenced may fail to answer: its leader may have changed.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// As long as it lasts, nobody opens the standby.
+/// As long as it lasts, no command opens the standby.
 pub(super) struct Thawing {
     standby: Etcd,
-    /// None if the standby is full: nobody fences it then.
+    /// None if the standby is full: it cannot be fenced then.
     lease: Option<LeaseId>,
     until: Instant,
 }
@@ -60,7 +60,7 @@ pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> 
     }
 }
 
-/// Waits until nobody thaws the primary who may not have seen that the standby is fenced.
+/// Waits until no command thaws the primary that may not have seen that the standby is fenced.
 pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let patience = Instant::now() + ANSWERS_WITHIN;

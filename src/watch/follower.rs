@@ -130,7 +130,8 @@ impl<'a> Follower<'a> {
             .progress
             .send_modify(|progress| progress.error = None);
         tracing::info!(revision = %held, endpoint = primary.cluster.endpoint(), "watching the primary");
-        // Releases before 3.4.36 and 3.5.18 lose deletions to a compaction while a watch catches up.
+        // Releases before 3.4.36 and 3.5.18 lose deletions to a compaction while a watch catches
+        // up.
         while self.mirror().revision() < head || !self.count(primary).await? {
             self.accept(reader.take().await?).await;
         }

@@ -36,7 +36,7 @@ enum Interruption {
     #[error(transparent)]
     ZooKeeper(#[from] Disconnect),
     #[error(transparent)]
-    Standby(#[from] replica::Error),
+    Standby(#[from] replica::CommitError),
 }
 
 /// Follows until the standby cannot be written. It may be dropped at any time, with the replica:
@@ -45,7 +45,7 @@ pub async fn follow(
     settings: &Settings,
     replica: &mut Replica<Etcd>,
     show: &(dyn Fn(&View) + Sync),
-) -> Result<Infallible, replica::Error> {
+) -> Result<Infallible, replica::CommitError> {
     Box::pin(recover(replica)).await?;
     let (scope, mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
     let mut follower = Follower {
@@ -101,7 +101,7 @@ impl Follower<'_> {
         self.started.1 + self.started.0.elapsed()
     }
 
-    async fn connect(&mut self) -> Result<Session, replica::Error> {
+    async fn connect(&mut self) -> Result<Session, replica::CommitError> {
         let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
         let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
         let is_doubted = self.mirror.identity.doubt().is_some();
@@ -218,7 +218,7 @@ impl Follower<'_> {
     }
 
     /// The work in the standby that no event calls for.
-    async fn tend_standby(&mut self) -> Result<(), replica::Error> {
+    async fn tend_standby(&mut self) -> Result<(), replica::CommitError> {
         Box::pin(self.replica.check_some(None, &CancellationToken::new())).await?;
         self.mirror.rewrite(self.replica.take_damaged());
         if !is_due(&mut self.fenced, SYNC_EVERY) {
@@ -233,7 +233,7 @@ impl Follower<'_> {
     }
 
     /// The inner error leaves the request open.
-    async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::Error> {
+    async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::CommitError> {
         let options = self.replica.options().clone();
         let (stream, cluster) = (&options.stream, self.replica.standby().cluster());
         let (request, revision) = match Request::next(cluster, stream).await {

@@ -29,7 +29,7 @@ fn update(replica: &Replica<Etcd>, origin: Origin, change: Change) -> Update {
 }
 
 /// Rebuilds a damaged or discarded ledger from the stream's copies of its keys.
-pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::Error> {
+pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::CommitError> {
     if !replica.checkpoint().is_by_content() {
         return Ok(());
     }
@@ -52,7 +52,7 @@ pub(super) async fn write(
     replica: &mut Replica<Etcd>,
     change: Change,
     mark: Mark,
-) -> Result<Vec<(Bytes, Failure)>, replica::Error> {
+) -> Result<Vec<(Bytes, Failure)>, replica::CommitError> {
     let mut skipped = Vec::new();
     // Every session of every client moves the zxid: alone it is not worth a write.
     let unchanged = Mark {
@@ -74,14 +74,14 @@ pub(super) async fn write(
         }
         let origin = Origin::Entry(Term(0), Fingerprint::of(&[]));
         match Box::pin(replica.apply(update(replica, origin, part.clone()))).await {
-            Err(replica::Error::TooLarge(failure)) => {
+            Err(replica::CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),
                     (None, Some(key)) => {
                         skipped.push((key.clone(), failure));
                         parts.push(Change::default());
                     }
-                    (None, None) => return Err(replica::Error::TooLarge(failure)),
+                    (None, None) => return Err(replica::CommitError::TooLarge(failure)),
                 }
             }
             written => written?,

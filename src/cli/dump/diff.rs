@@ -1,6 +1,5 @@
 //! `etcd-syncer dump diff`.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
@@ -89,22 +88,12 @@ fn compare_keys(
 ) -> Result<(), Stop> {
     let key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let [left, right] = [Side::of(first, &key)?, Side::of(second, &key)?];
-    let (mut i, mut j) = (0, 0);
-    loop {
-        let [a, b] = [
-            left.opened.contents.keys.get(i),
-            right.opened.contents.keys.get(j),
-        ];
-        let order = match (&a, &b) {
-            (None, None) => return Ok(()),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(a), Some(b)) => a.key.cmp(b.key),
-        };
-        let a = a.filter(|_| order.is_le());
-        let b = b.filter(|_| order.is_ge());
-        let values_differ = left.digest(i) != right.digest(j);
-        (i, j) = (i + usize::from(a.is_some()), j + usize::from(b.is_some()));
+    let [ours, theirs] =
+        [&left, &right].map(|side| side.opened.contents.keys.iter().zip(&side.digests));
+    for pair in itertools::merge_join_by(ours, theirs, |(a, _), (b, _)| a.key.cmp(b.key)) {
+        let (a, b) = pair.left_and_right();
+        let ((a, our_value), (b, their_value)) = (a.unzip(), b.unzip());
+        let values_differ = our_value != their_value;
         if let (Some(a), Some(b)) = (&a, &b)
             && !values_differ
             && is_same(a, b)
@@ -121,6 +110,7 @@ fn compare_keys(
             sides => lines.print("key", &name, sides)?,
         }
     }
+    Ok(())
 }
 
 /// True if all is the same that is known beside the value.
@@ -142,10 +132,6 @@ impl<'a> Side<'a> {
             opened,
             digests: digests.map_err(|error| Stop::CannotTell(error.to_string()))?,
         })
-    }
-
-    fn digest(&self, place: usize) -> Option<Digest> {
-        self.digests.get(place).copied()
     }
 
     /// The fields of a key, with its value or in its stead a word.

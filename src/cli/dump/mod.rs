@@ -33,7 +33,7 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
     let flushed = out.flush().map_err(Stop::Output);
     match dumped.and(flushed) {
         Ok(()) => Ok(Exit::Ok),
-        // Whoever reads has seen enough.
+        // The reader of the pipe has seen enough.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
         Err(Stop::Output(error)) => Err(Fatal::new(Exit::Failed, format!("print: {error}"))),
         Err(Stop::Input(why)) => Err(Fatal::new(Exit::Failed, why)),

@@ -1,4 +1,4 @@
-//! What a person reads at a glance: ten lines, and one more for each thing that needs somebody.
+//! What a person reads at a glance: ten lines, and one more for each thing that needs an operator.
 //! Pure.
 
 use std::time::Duration;
@@ -238,7 +238,7 @@ fn standby(page: &Page) -> String {
     )
 }
 
-/// Whether somebody else has changed the standby.
+/// Whether another client has changed the standby.
 pub(super) fn checked(check: Option<&CheckPage>) -> String {
     let Some(check) = check else {
         return "not finished yet".to_owned();

@@ -20,7 +20,7 @@ pub(super) struct Clusters {
 }
 
 impl Clusters {
-    pub(super) fn of(args: &Args) -> Result<Self, config::Error> {
+    pub(super) fn of(args: &Args) -> Result<Self, config::ConfigError> {
         let primary = args.primary.clone().check(args.standby.min_version())?;
         let standby = args.standby.clone().check()?;
         Ok(Self {

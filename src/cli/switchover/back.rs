@@ -17,7 +17,7 @@ use crate::switchover::steps::{Done, Steps};
 const SHOWN: usize = 10;
 
 pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
-    let usage = |error: config::Error| Fatal::new(Exit::Usage, error);
+    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let min_version = args.standby.min_version();
     let primary = args.primary.check(min_version).map_err(usage)?;
     let missing = || {

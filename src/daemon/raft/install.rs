@@ -47,7 +47,7 @@ impl App {
         installed.map_err(|error| Fatal::new(error.halt().exit, error))
     }
 
-    /// Waits for a snapshot, as the standby is between two states of the primary, or somebody asked
+    /// Waits for a snapshot, as the standby is between two states of the primary, or `resync` asked
     /// for one.
     pub(super) async fn await_snapshot(&self, source: &mut Source) -> Option<Delivery> {
         tracing::warn!(

@@ -35,7 +35,7 @@ pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallibl
         let found = match join::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await {
             Ok(Lookup::Found(found)) => Some(found),
             Err(join::JoinError::Voter { found, .. }) => Some(*found),
-            // Whoever has the lock says what is wrong.
+            // The replica with the lock says what is wrong.
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
         if let Some(found) = found {
@@ -191,7 +191,7 @@ pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<String>
     }
 }
 
-/// How somebody reaches the primary who changes its members.
+/// How an operator reaches the primary to change its members.
 pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
     let known = config.primary.as_ref();
     let mut reached = known.map_or_else(Reached::default, |known| known.reached.clone());
@@ -239,7 +239,7 @@ fn join_exit(error: &join::JoinError) -> Option<Exit> {
         join::JoinError::RunningMember { .. }
         | join::JoinError::Voter { .. }
         | join::JoinError::Ambiguous { .. } => Some(Exit::NotALearner),
-        // If nobody can be reached, somebody may be later. If everybody answers, and not as a
+        // If no member can be reached, one may be later. If each answers, and not as a
         // member does, the URLs are wrong: client URLs, for example.
         join::JoinError::NoAnswer(causes) => causes
             .0

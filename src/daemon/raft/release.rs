@@ -33,7 +33,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Until a member that did not answer is asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Another release than before counts if it is named once more after this time: by then the log has
-/// the start of whoever named it first, and what was committed by then was heard from the leader.
+/// the start of the member that named it first, and what was committed by then was heard from the
+/// leader.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
 /// For so long a member is asked that is not known to have started: it may be gone for good.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -61,8 +62,8 @@ impl Release {
         }
     }
 
-    /// Asks members what they run as soon as that is not known, until nobody wants to know it any
-    /// more.
+    /// Asks members what they run as soon as that is not known, until the replica does not listen
+    /// any more.
     pub(super) async fn follow(
         self,
         asking: Asking,

@@ -1,6 +1,6 @@
 //! A process that is told to end stays while the primary takes no writes without it. IO.
 //!
-//! Somebody made a voter of it, and the other voters that answer are one short of a majority. Once
+//! It was made a voter, and the other voters that answer are one short of a majority. Once
 //! it is gone they cannot even remove it, and it never votes: a primary of one member stays without
 //! a leader then, also when this process is back.
 

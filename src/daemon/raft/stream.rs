@@ -33,7 +33,7 @@ pub(super) struct Session {
     pub(super) found_new_history: bool,
 }
 
-/// Time between two looks at whether somebody waits for the standby.
+/// Time between two looks at whether a leader waits for the standby.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// A leader that was not heard for so long may be lost: an election hardly takes longer.
 const SILENT_AFTER: Duration = Duration::from_secs(5);

@@ -24,7 +24,7 @@ use crate::status::Phase;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time between two questions of a replica that waits, whether the primary would know it.
 const ASK_EVERY: Duration = Duration::from_secs(30);
-/// How long somebody else may have the port that was ours.
+/// How long another process may have the port that was ours.
 const PORT_PATIENCE: Duration = Duration::from_secs(10);
 pub(in crate::daemon) async fn turn(
     process: &Process,
@@ -208,7 +208,8 @@ impl Learning<'_> {
                 (living.await, Some(Over::CutOff))
             }
         };
-        // Before the port is closed: whoever sees that takes the lock, and this would end it.
+        // Before the port is closed: a replica that sees that takes the lock, and this would end
+        // it.
         let over = finish(lock, ended, over).await;
         if matches!(over, Ok(Over::Lost | Over::CutOff)) && *is_voter.borrow() {
             let (config, board) = (&self.process.config, &self.process.board);

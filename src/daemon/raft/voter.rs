@@ -1,6 +1,6 @@
 //! What this process does once the primary counts it as a voter: it has itself removed. IO.
 //!
-//! Nobody elects a leader with its help, so a primary of one member that is restarted would never
+//! No leader is elected with its help, so a primary of one member that is restarted would never
 //! have one again, and one of three would not survive the loss of its leader. Acknowledging at once
 //! (module `peer::voter`) keeps writes and the removal going until then.
 
@@ -20,7 +20,7 @@ use crate::peer::Transport;
 use crate::peer::join::{self, Enrollment};
 use crate::status::{Board, Joined, Phase};
 
-/// Somebody who promoted it by mistake and undoes it at once should not find it gone.
+/// An operator who promoted it by mistake and undoes it at once should not find it gone.
 /// Until it is gone, the loss of the leader may leave the primary without one.
 const GRACE: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_secs(1);

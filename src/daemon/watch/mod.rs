@@ -204,7 +204,9 @@ impl Stream<'_> {
                 Break(Ending::Halted(Halt::new(Exit::ClusterMismatch, &why)))
             }
             (End::Closed, Some(why)) => Continue(why.to_string()),
-            (End::Pipeline(gap @ pipeline::Error::Gap { .. }), _) => Continue(gap.to_string()),
+            (End::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
+                Continue(gap.to_string())
+            }
             (end, _) => Break(end.halt().map_or(Ending::Stopped, Ending::Halted)),
         }
     }

@@ -22,7 +22,7 @@ const INSTALLING_BY_CONTENT: u32 = 3;
 const INSTALLING_BY_REVISIONS: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum CheckpointError {
     #[error("the checkpoint does not decode; it was damaged or written by something else")]
     Bytes,
     #[error(
@@ -48,19 +48,20 @@ pub enum StreamRecord {
 }
 
 impl StreamRecord {
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let mut record = checkpointpb::Checkpoint::decode(bytes).map_err(|_| Error::Bytes)?;
+    pub fn decode(bytes: &[u8]) -> Result<Self, CheckpointError> {
+        let mut record =
+            checkpointpb::Checkpoint::decode(bytes).map_err(|_| CheckpointError::Bytes)?;
         let format = record.format;
         if !(FORMAT_WITH_LEASES..=FORMAT).contains(&format) {
             let version = record.version;
-            return Err(Error::Format { format, version });
+            return Err(CheckpointError::Format { format, version });
         }
         if record.encoded_len() != bytes.len() {
-            return Err(Error::Unknown);
+            return Err(CheckpointError::Unknown);
         }
         let crc = std::mem::take(&mut record.crc);
         if checksum(&record) != crc {
-            return Err(Error::Bytes);
+            return Err(CheckpointError::Bytes);
         }
         let promotion = record.promotion.take();
         let checkpoint = Checkpoint::of(record)?;
@@ -145,14 +146,14 @@ impl Checkpoint {
 
     /// Reads the record of a stream that goes on. A promotion is an error, so that no writer can
     /// overlook one.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, CheckpointError> {
         match StreamRecord::decode(bytes)? {
             StreamRecord::Following(checkpoint) => Ok(checkpoint),
-            StreamRecord::Promoted(_) => Err(Error::Promoted),
+            StreamRecord::Promoted(_) => Err(CheckpointError::Promoted),
         }
     }
 
-    fn of(record: checkpointpb::Checkpoint) -> Result<Self, Error> {
+    fn of(record: checkpointpb::Checkpoint) -> Result<Self, CheckpointError> {
         let installing = |basis| Phase::Installing {
             index: RaftIndex(record.target_index),
             term: Term(record.target_term),
@@ -163,11 +164,11 @@ impl Checkpoint {
             INSTALLING_BY_LEDGER => installing(Basis::Ledger),
             INSTALLING_BY_CONTENT => installing(Basis::Content),
             INSTALLING_BY_REVISIONS => installing(Basis::Revisions),
-            other => return Err(Error::Phase(other)),
+            other => return Err(CheckpointError::Phase(other)),
         };
         let merged = decode_merged(&record);
-        let ledger = Place::decode(&record.ledger.ok_or(Error::Bytes)?)?;
-        let members = record.members.ok_or(Error::Bytes)?;
+        let ledger = Place::decode(&record.ledger.ok_or(CheckpointError::Bytes)?)?;
+        let members = record.members.ok_or(CheckpointError::Bytes)?;
         let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
         Ok(Self {
             source: Source::decode(record.source),
@@ -209,11 +210,14 @@ fn decode_merged(record: &checkpointpb::Checkpoint) -> Option<Merged> {
     record.merged.map(Merged::decode)
 }
 
-fn decode_releases(releases: &[String]) -> Result<Option<Span>, Error> {
+fn decode_releases(releases: &[String]) -> Result<Option<Span>, CheckpointError> {
     let [lowest, highest] = releases else {
-        return releases.is_empty().then_some(None).ok_or(Error::Unknown);
+        return releases
+            .is_empty()
+            .then_some(None)
+            .ok_or(CheckpointError::Unknown);
     };
-    let release = |text: &str| Version::parse(text).ok_or(Error::Unknown);
+    let release = |text: &str| Version::parse(text).ok_or(CheckpointError::Unknown);
     let (lowest, highest) = (release(lowest)?, release(highest)?);
     Ok(Some(Span { lowest, highest }))
 }

@@ -89,22 +89,25 @@ fn what_another_version_wrote_is_refused() {
     record.crc = checksum(&record);
     assert_eq!(
         Checkpoint::decode(&record.encode_to_vec()),
-        Err(Error::Phase(9))
+        Err(CheckpointError::Phase(9))
     );
     record.format = 1;
     record.version = "9.1.0".to_owned();
     let error = Checkpoint::decode(&record.encode_to_vec()).unwrap_err();
     let version = "9.1.0".to_owned();
-    assert_eq!(error, Error::Format { format: 1, version });
+    assert_eq!(error, CheckpointError::Format { format: 1, version });
     assert!(
         error.to_string().contains("by etcd-syncer 9.1.0"),
         "{error}"
     );
     let mut longer = checkpoint().encode();
     longer.extend([0xf8, 0x07, 0x01]);
-    assert_eq!(Checkpoint::decode(&longer), Err(Error::Unknown));
-    assert_eq!(Checkpoint::decode(b"\xff"), Err(Error::Bytes));
-    assert!(matches!(Checkpoint::decode(b""), Err(Error::Format { .. })));
+    assert_eq!(Checkpoint::decode(&longer), Err(CheckpointError::Unknown));
+    assert_eq!(Checkpoint::decode(b"\xff"), Err(CheckpointError::Bytes));
+    assert!(matches!(
+        Checkpoint::decode(b""),
+        Err(CheckpointError::Format { .. })
+    ));
 }
 
 #[test]

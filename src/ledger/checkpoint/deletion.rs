@@ -3,7 +3,7 @@
 //! The keys are attached to a lease of the stream's own, and its end deletes all of them in one
 //! revision.
 
-use super::{Checkpoint, Error, Phase};
+use super::{Checkpoint, CheckpointError, Phase};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -44,9 +44,9 @@ impl Deletion {
         }
     }
 
-    pub(super) fn decode(record: &checkpointpb::Deletion) -> Result<Self, Error> {
+    pub(super) fn decode(record: &checkpointpb::Deletion) -> Result<Self, CheckpointError> {
         if record.lease == 0 {
-            return Err(Error::Bytes);
+            return Err(CheckpointError::Bytes);
         }
         Ok(Self {
             lease: LeaseId(record.lease),

@@ -10,7 +10,7 @@ mod record;
 mod source;
 pub mod zookeeper;
 
-pub use codec::{Error, StreamRecord};
+pub use codec::{CheckpointError, StreamRecord};
 pub use deletion::Deletion;
 pub use holder::Holder;
 pub use merged::Merged;

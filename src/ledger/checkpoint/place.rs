@@ -1,6 +1,6 @@
 //! Where the primary's state at a checkpoint is kept. Pure.
 
-use super::Error;
+use super::CheckpointError;
 use crate::etcd::pb::checkpointpb;
 
 /// No generation and no journal has a number as high: a thousand a second take a million years.
@@ -43,17 +43,19 @@ impl Place {
         }
     }
 
-    pub(super) fn decode(ledger: &checkpointpb::Ledger) -> Result<Self, Error> {
+    pub(super) fn decode(ledger: &checkpointpb::Ledger) -> Result<Self, CheckpointError> {
         let highest = ledger.generation.max(ledger.next_journal);
         if ledger.first_journal > ledger.next_journal || highest > NUMBER_MAX {
-            return Err(Error::Bytes);
+            return Err(CheckpointError::Bytes);
         }
         Ok(Self {
             generation: ledger.generation,
             base_chunks: ledger.base_chunks,
             first_journal: ledger.first_journal,
             next_journal: ledger.next_journal,
-            digest_key: (*ledger.digest_key).try_into().map_err(|_| Error::Bytes)?,
+            digest_key: (*ledger.digest_key)
+                .try_into()
+                .map_err(|_| CheckpointError::Bytes)?,
         })
     }
 }

@@ -5,7 +5,7 @@
 
 use prost::Message as _;
 
-use super::{Checkpoint, Error};
+use super::{Checkpoint, CheckpointError};
 use crate::etcd::pb::checkpointpb;
 
 const SEPARATE_FORMAT: u32 = 1;
@@ -73,17 +73,18 @@ impl Promotion {
     }
 
     /// Reads the separate record that formats 4 and 5 had, which the standby `created` then.
-    pub fn decode_separate(bytes: &[u8], created: i64) -> Result<Self, Error> {
-        let mut record = checkpointpb::Promotion::decode(bytes).map_err(|_| Error::Bytes)?;
+    pub fn decode_separate(bytes: &[u8], created: i64) -> Result<Self, CheckpointError> {
+        let mut record =
+            checkpointpb::Promotion::decode(bytes).map_err(|_| CheckpointError::Bytes)?;
         if record.format != SEPARATE_FORMAT {
             let (format, version) = (record.format, String::new());
-            return Err(Error::Format { format, version });
+            return Err(CheckpointError::Format { format, version });
         }
         let crc = std::mem::take(&mut record.crc);
         if record.encoded_len() + CRC_BYTES != bytes.len()
             || crc32c::crc32c(&record.encode_to_vec()) != crc
         {
-            return Err(Error::Bytes);
+            return Err(CheckpointError::Bytes);
         }
         record.fenced_at = created;
         Self::of(Checkpoint::decode(&record.checkpoint)?, record)
@@ -92,12 +93,12 @@ impl Promotion {
     pub(super) fn of(
         checkpoint: Checkpoint,
         record: checkpointpb::Promotion,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, CheckpointError> {
         let step = STEPS.iter().find(|(number, _)| *number == record.step);
         Ok(Self {
             checkpoint,
             time: record.time,
-            step: step.ok_or(Error::Bytes)?.1,
+            step: step.ok_or(CheckpointError::Bytes)?.1,
             fenced_at: record.fenced_at,
             user: record.user,
             raised_to: record.raised_to,
@@ -131,7 +132,7 @@ mod tests {
                 rewritten_keys: 7,
             };
             let whole = written.encode();
-            assert_eq!(Checkpoint::decode(&whole), Err(Error::Promoted));
+            assert_eq!(Checkpoint::decode(&whole), Err(CheckpointError::Promoted));
             assert_eq!(
                 StreamRecord::decode(&whole),
                 Ok(StreamRecord::Promoted(written))

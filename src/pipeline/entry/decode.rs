@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::error::{Error, Problem};
+use super::error::{EntryError, Problem};
 use super::{Committed, Entry, Header, LeftOut, Op};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::{self, Schema, SchemaError};
@@ -21,8 +21,8 @@ use crate::etcd::wire::{Wire, WireFields};
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
-pub fn decode(committed: &Committed) -> Result<Entry, Error> {
-    let (header, op, left_out) = decode_payload(committed).map_err(|problem| Error {
+pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
+    let (header, op, left_out) = decode_payload(committed).map_err(|problem| EntryError {
         index: committed.index,
         problem,
     })?;

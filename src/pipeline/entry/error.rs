@@ -7,7 +7,7 @@ use crate::etcd::ids::RaftIndex;
 /// No message holds a value, a name or a secret of the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("decode entry {index}: {problem}")]
-pub struct Error {
+pub struct EntryError {
     pub index: RaftIndex,
     pub problem: Problem,
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::decide::decide_by_rules;
 use super::effect::{Decision, Effect};
-use super::{Change, Error, PrimaryState, Resolution, Rules, Values};
+use super::{Change, PrimaryState, Resolution, ResolveError, Rules, Values};
 use crate::etcd::ids::RaftIndex;
 use crate::pipeline::entry::Entry;
 
@@ -55,7 +55,7 @@ impl PrimaryState {
         rules: Rules,
         entry: &Entry,
         values: &Values,
-    ) -> Result<Resolution, Error> {
+    ) -> Result<Resolution, ResolveError> {
         let releases = self.releases.take();
         let usual = std::mem::replace(&mut self.settings.rules, rules);
         let resolution = self.resolve_with(entry, values);

@@ -10,13 +10,13 @@ use crate::etcd::version::Version;
 /// An entry whose effect is not certain. Always a halt, and the state is as before the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("resolve entry {index} ({kind}): {problem}")]
-pub struct Error {
+pub struct ResolveError {
     pub index: RaftIndex,
     pub kind: &'static str,
     pub problem: Problem,
 }
 
-impl Error {
+impl ResolveError {
     /// True if it is not known which release applied the entry.
     #[must_use]
     pub fn is_about_releases(&self) -> bool {

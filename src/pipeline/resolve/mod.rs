@@ -49,7 +49,7 @@ pub use auth::{AuthChange, AuthState, FormerParts, Login, Password, Permission, 
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use doubt::{Evidence, Settled};
-pub use error::{Error, Problem, ShownKey};
+pub use error::{Problem, ResolveError, ShownKey};
 pub use resolved::{Cause, Disagreement, Outcome, Resolved};
 pub(in crate::pipeline) use rules::{LAST_KNOWN, known_releases};
 pub use rules::{Rules, UnknownVersion};
@@ -80,13 +80,17 @@ impl PrimaryState {
     ///
     /// # Errors
     /// What cannot be decided; the state is unchanged and the stream must halt.
-    pub fn resolve(&mut self, entry: &Entry) -> Result<Resolution, Error> {
+    pub fn resolve(&mut self, entry: &Entry) -> Result<Resolution, ResolveError> {
         self.resolve_with(entry, &Values::default())
     }
 
     /// Takes in the entry after the last one, with values that it was found to need.
-    pub fn resolve_with(&mut self, entry: &Entry, values: &Values) -> Result<Resolution, Error> {
-        let failed = |problem| Error {
+    pub fn resolve_with(
+        &mut self,
+        entry: &Entry,
+        values: &Values,
+    ) -> Result<Resolution, ResolveError> {
+        let failed = |problem| ResolveError {
             index: entry.index,
             kind: entry.op.kind(),
             problem,

@@ -239,7 +239,7 @@ mod tests {
         }
     }
 
-    /// What else they differ in must be known to whoever decides by one release of each line.
+    /// Other differences must be known to `decide`, which goes by one release of each line.
     #[test]
     fn patch_releases_differ_in_checks_of_users_in_space_and_in_compactions() {
         const OF_PATCHES: &str = "abcdehlmnqr";

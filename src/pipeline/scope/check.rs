@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::error::{Error, Problem};
+use super::error::{Problem, ScopeError};
 use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 4096;
 
 impl Prefixes {
     /// Looks at each by itself.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check(&self) -> Result<(), ScopeError> {
         for (option, prefixes) in [(INCLUDE, &self.include), (EXCLUDE, &self.exclude)] {
             if prefixes.iter().any(Bytes::is_empty) {
                 return Err(Problem::Empty { option }.into());
@@ -42,7 +42,7 @@ impl Prefixes {
 
     /// The primary's keys in scope. A prefix without effect is more likely to be a mistake than
     /// not, and a mistake here leaves keys out or gives keys away.
-    pub(super) fn keys(&self) -> Result<RangeSet, Error> {
+    pub(super) fn keys(&self) -> Result<RangeSet, ScopeError> {
         let ours = reserved::range();
         let mut keys = RangeSet::default();
         for prefix in &self.include {

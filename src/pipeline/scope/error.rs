@@ -8,16 +8,16 @@ use super::text::show;
 /// Prefixes that make no scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
-pub struct Error(Box<Problem>);
+pub struct ScopeError(Box<Problem>);
 
-impl Error {
+impl ScopeError {
     #[must_use]
     pub fn problem(&self) -> &Problem {
         &self.0
     }
 }
 
-impl From<Problem> for Error {
+impl From<Problem> for ScopeError {
     fn from(problem: Problem) -> Self {
         Self(Box::new(problem))
     }

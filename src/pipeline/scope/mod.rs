@@ -27,7 +27,7 @@ mod error;
 mod prefixes;
 mod text;
 
-pub use error::{Error, Problem};
+pub use error::{Problem, ScopeError};
 pub use prefixes::{Mode, Prefixes, Rewrite, parse};
 
 use bytes::Bytes;
@@ -59,7 +59,7 @@ struct Part {
 
 impl Scope {
     /// The scope that these prefixes mean.
-    pub fn new(prefixes: Prefixes) -> Result<Self, Error> {
+    pub fn new(prefixes: Prefixes) -> Result<Self, ScopeError> {
         prefixes.check()?;
         let keys = prefixes.keys()?;
         let parts = parts(&prefixes, keys)?;
@@ -239,7 +239,7 @@ fn renamed(key: &Bytes, from: &Bytes, to: &Bytes) -> Bytes {
 }
 
 /// Cuts the keys in scope into parts.
-fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, Error> {
+fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
     let mut rest = keys;
     let mut parts = Vec::new();
     let mut longest_first: Vec<&Rewrite> = prefixes.rewrite.iter().collect();
@@ -263,7 +263,7 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, Error> {
 }
 
 /// Sees to it that no name on the standby is given twice, or ours.
-fn check_targets(parts: &[Part]) -> Result<(), Error> {
+fn check_targets(parts: &[Part]) -> Result<(), ScopeError> {
     let ours = reserved::range();
     let mut by_standby: Vec<&Part> = parts.iter().collect();
     by_standby.sort_by(|a, b| a.standby.start().cmp(b.standby.start()));

@@ -408,7 +408,7 @@ fn assert_is_the_rule(prefixes: &Prefixes, scope: &Scope, ranges: &[KeyRange]) {
 }
 
 /// A refusal has its reason in the rule.
-fn assert_is_wrong(prefixes: &Prefixes, error: &Error) {
+fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
     let in_scope = |key: &Bytes| model(prefixes, key).is_some();
     let begins = |prefix: &Bytes| {
         let mut all = keys(3);

@@ -11,7 +11,9 @@ use crate::etcd::pb::etcdpb::{Compare, RequestOp, TxnRequest, request_op::Reques
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::pipeline::entry::{self, Committed, Entry, Op};
-use crate::pipeline::resolve::{Error, PrimaryState, Resolution, Resolved, Rules, Value, Values};
+use crate::pipeline::resolve::{
+    PrimaryState, Resolution, ResolveError, Resolved, Rules, Value, Values,
+};
 
 /// The keys whose values some entry compares by order.
 #[derive(Clone, Debug, Default)]
@@ -98,7 +100,7 @@ impl Effects {
     }
 
     /// After an error no further entry can be applied.
-    pub fn apply(&mut self, entry: &Entry) -> Result<Resolved, Error> {
+    pub fn apply(&mut self, entry: &Entry) -> Result<Resolved, ResolveError> {
         let mut values = Values::default();
         loop {
             match self.state.resolve_with(entry, &values)? {

@@ -141,5 +141,5 @@ pub enum RecoveryError {
     #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error(transparent)]
-    Entry(#[from] entry::Error),
+    Entry(#[from] entry::EntryError),
 }

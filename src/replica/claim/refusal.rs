@@ -120,7 +120,7 @@ pub enum ContactError {
     )]
     Unreadable {
         stream: String,
-        why: checkpoint::Error,
+        why: checkpoint::CheckpointError,
     },
     /// The checkpoint of another stream has a scope that is none.
     #[error(
@@ -129,7 +129,10 @@ pub enum ContactError {
          `etcdctl del --prefix -- {}`",
         reserved::stream_prefix(.stream)
     )]
-    UnreadableScope { stream: String, why: scope::Error },
+    UnreadableScope {
+        stream: String,
+        why: scope::ScopeError,
+    },
 }
 
 impl ContactError {
@@ -152,7 +155,7 @@ impl ContactError {
 }
 
 /// What to do about a checkpoint that cannot be read. Clients may use the cluster that has it, so
-/// nobody is told to delete its keys.
+/// no operator is told to delete its keys.
 #[must_use]
 pub fn if_unreadable(stream: &str) -> String {
     format!(

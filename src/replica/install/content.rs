@@ -4,18 +4,18 @@ use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, Settings};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
-use crate::replica::writer::{Error, Writer};
+use crate::replica::writer::{WriteError, Writer};
 
 /// What the standby itself holds in `scope`, under the primary's names, as a state that knows
 /// values, and no revisions.
 ///
 /// # Errors
-/// [`Error::Refused`] if the standby refuses to be read; other failures are waited out.
+/// [`WriteError::Refused`] if the standby refuses to be read; other failures are waited out.
 pub(in crate::replica) async fn content_of<S: Standby>(
     writer: &mut Writer<S>,
     scope: &Scope,
     settings: Settings,
-) -> Result<PrimaryState, Error> {
+) -> Result<PrimaryState, WriteError> {
     let digest_key = settings.digest_key.clone();
     let nowhere = Position {
         index: RaftIndex(0),

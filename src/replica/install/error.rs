@@ -4,13 +4,13 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
 use crate::pipeline::resolve::ShownKey;
 use crate::replica::standby::Failure;
-use crate::replica::{commit, writer};
+use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
 
 /// Why a snapshot was not installed. What was written of it is in the ledger, so the next
 /// installation goes on from there.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum InstallError {
     #[error("open the snapshot: {0}")]
     Open(#[from] snapshot::FileError),
     #[error("read the snapshot: {0}")]
@@ -53,14 +53,14 @@ pub enum Error {
         held: Revision,
     },
     #[error(transparent)]
-    Write(commit::Error),
+    Write(CommitError),
     #[error("a key of the snapshot does not fit into a request of the standby: {0}")]
     TooLarge(Failure),
     #[error("reading the snapshot ended in a panic; see the log")]
     Panicked,
 }
 
-impl Error {
+impl InstallError {
     /// True if the snapshot is of another history than the standby.
     #[must_use]
     pub fn is_new_history(&self) -> bool {
@@ -84,19 +84,19 @@ impl Error {
     }
 }
 
-impl From<commit::Error> for Error {
-    fn from(error: commit::Error) -> Self {
+impl From<CommitError> for InstallError {
+    fn from(error: CommitError) -> Self {
         match error {
-            commit::Error::TooLarge(failure) => Self::TooLarge(failure),
-            error @ (commit::Error::Standby(_)
-            | commit::Error::Ledger(_)
-            | commit::Error::Unfinished(_)) => Self::Write(error),
+            CommitError::TooLarge(failure) => Self::TooLarge(failure),
+            error @ (CommitError::Standby(_)
+            | CommitError::Ledger(_)
+            | CommitError::Unfinished(_)) => Self::Write(error),
         }
     }
 }
 
-impl From<writer::Error> for Error {
-    fn from(error: writer::Error) -> Self {
+impl From<WriteError> for InstallError {
+    fn from(error: WriteError) -> Self {
         Self::Write(error.into())
     }
 }

@@ -27,6 +27,6 @@ mod run;
 
 pub(super) use content::content_of;
 pub use diff::Tally;
-pub use error::Error;
+pub use error::InstallError;
 pub use progress::{Progress, Stage};
 pub use read::Target;

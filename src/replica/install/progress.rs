@@ -1,4 +1,4 @@
-//! How far an installation is, for whoever shows it. Pure; the time is an argument.
+//! How far an installation is, for the status page. Pure; the time is an argument.
 
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::diff::{Diff, Tally, rest};
-use super::error::Error;
+use super::error::InstallError;
 use super::past::contradiction;
 use super::revisions;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
@@ -55,7 +55,10 @@ pub(super) fn start(
     known: Known,
     settings: Settings,
     bytes_max: usize,
-) -> (JoinHandle<Result<(), Error>>, mpsc::Receiver<Message>) {
+) -> (
+    JoinHandle<Result<(), InstallError>>,
+    mpsc::Receiver<Message>,
+) {
     let (messages_in, messages) = mpsc::channel(chain::LINKS_MAX);
     let target = target.clone();
     let reading = tokio::task::spawn_blocking(move || {
@@ -90,7 +93,7 @@ fn read(
     settings: Settings,
     bytes_max: usize,
     messages: &mpsc::Sender<Message>,
-) -> Result<(), Error> {
+) -> Result<(), InstallError> {
     let file = DbFile::open(&target.path)?;
     let source = Awaited { file, messages };
     let mut contents = snapshot::read(&source)?;
@@ -152,20 +155,20 @@ fn check(
     contents: &Contents,
     target: &Target,
     known: &Known,
-) -> Result<(), Error> {
+) -> Result<(), InstallError> {
     let found = contents.raft.index;
     // 3.5 and later note every entry; before, only those that changed keys or users.
     let is_noted = contents.raft.term.is_some();
     if found > target.index || (is_noted && found != target.index) {
         let said = target.index;
-        return Err(Error::Index { said, found });
+        return Err(InstallError::Index { said, found });
     }
     let Some(held) = known.held else {
         return Ok(());
     };
     if contents.revision < held {
         let found = contents.revision;
-        return Err(Error::Older { found, held });
+        return Err(InstallError::Older { found, held });
     }
     if !known.is_followed {
         return Ok(());
@@ -179,7 +182,7 @@ fn check(
         &known.ledger_scope,
     ) {
         None => Ok(()),
-        Some((key, revision)) => Err(Error::Rewritten {
+        Some((key, revision)) => Err(InstallError::Rewritten {
             key: ShownKey(key),
             revision,
             held,

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::content::content_of;
 use super::diff::Tally;
-use super::error::Error;
+use super::error::InstallError;
 use super::progress::{Progress, Stage};
 use super::read::{Known, Message, Target, start};
 use crate::etcd::ids::{RaftIndex, Revision};
@@ -42,11 +42,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// keys if the ledger does not count.
     ///
     /// # Errors
-    /// [`Error`]; the standby is then between two states, as its checkpoint says.
+    /// [`InstallError`]; the standby is then between two states, as its checkpoint says.
     ///
     /// # Cancel safety
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
-    pub async fn install(&mut self, target: Target, rules: Rules) -> Result<(), Error> {
+    pub async fn install(&mut self, target: Target, rules: Rules) -> Result<(), InstallError> {
         self.shown.install.send_replace(Some(beginning(&target)));
         let settings = Settings {
             rules,
@@ -105,9 +105,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 }
             }
         }
-        reading.await.map_err(|_| Error::Panicked)??;
+        reading.await.map_err(|_| InstallError::Panicked)??;
         if !is_whole {
-            return Err(Error::Panicked);
+            return Err(InstallError::Panicked);
         }
         self.backlog.end();
         self.show_installed();
@@ -115,7 +115,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// What the standby holds.
-    async fn known(&mut self, basis: Basis, settings: &Settings) -> Result<Known, Error> {
+    async fn known(&mut self, basis: Basis, settings: &Settings) -> Result<Known, InstallError> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
         let ledger_scope = match self.checkpoint.is_watched() {
@@ -152,7 +152,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Writes an update, or keeps it for the next one.
-    async fn install_update(&mut self, update: Update, pending: &mut Pending) -> Result<(), Error> {
+    async fn install_update(
+        &mut self,
+        update: Update,
+        pending: &mut Pending,
+    ) -> Result<(), InstallError> {
         if update.origin == Origin::Difference {
             self.replay_chain(pending).await?;
             if !update.change.is_empty() {
@@ -172,7 +176,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// Writes the revisions that were collected, and ends the replay if the rest takes too long.
-    async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), Error> {
+    async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
         let (count, started) = (pending.chain.len(), tokio::time::Instant::now());
         if count == 0 {
             return Ok(());

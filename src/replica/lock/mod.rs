@@ -5,11 +5,11 @@
 //! are harmless by the guard of each transaction ([`Writer`](super::Writer)). So the first thing
 //! that a new holder writes is a checkpoint in its own name.
 //!
-//! Whoever sees that the holder has ended does not wait for the end of the lease:
+//! A replica that sees that the holder has ended does not wait for the end of the lease:
 //!
 //! ```text
 //! lease ends, or is released ------------------------+--> ours
-//! holder's peer port was open, and nobody listens ---+
+//! holder's peer port was open, and is closed now ---+
 //! ```
 
 mod others;
@@ -100,8 +100,8 @@ impl<S: Standby + Leases> Lock<S> {
             };
             let wait = match tried {
                 Ok(Ok(held)) => {
-                    // Nobody else wants it: a process that waits for the primary takes it again
-                    // and again.
+                    // No other replica wants it: a process that waits for the primary takes it
+                    // again and again.
                     if is_news {
                         tracing::info!("the lock is ours");
                     }

@@ -76,7 +76,7 @@ async fn connect(url: &str) -> Result<TcpStream, Seen> {
     let connecting = TcpStream::connect((target.host.as_str(), target.port));
     match timeout(CONNECT_TIME_MAX, connecting).await {
         Ok(Ok(open)) => Ok(open),
-        // The host is there, and says that nobody listens.
+        // The host is there, and refuses the connection.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
             Err(Seen::Closed)
         }

@@ -53,7 +53,7 @@ impl Held {
         self.renewed + self.ttl / 3
     }
 
-    /// When to ask somebody else, if a request that was sent then is not answered.
+    /// When to ask another member, if a request that was sent then is not answered.
     pub(super) fn answer_by(&self, sent: Instant) -> Instant {
         (sent + self.ttl / 3).min(self.ends_at())
     }
@@ -88,7 +88,7 @@ impl Held {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Listening,
-    /// All of their hosts say that nobody listens.
+    /// All of their hosts refuse the connection.
     Closed,
     /// Not all of them can be reached.
     Unknown,
@@ -106,7 +106,7 @@ pub(super) struct Line {
     closed: u32,
 }
 
-/// So many looks tell that a lock from an earlier life of ours is nobody's, where there are other
+/// So many looks tell that a lock from an earlier life of ours is abandoned, where there are other
 /// replicas: they are faster if they run.
 const LOOKS_FOR_OURS: u32 = 5;
 

@@ -10,11 +10,11 @@ use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Step;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
+use crate::replica::WriteError;
 use crate::replica::kept::Kept;
 use crate::replica::leased::Attaching;
 use crate::replica::lock::{lease_of, thaw_of};
 use crate::replica::standby::{Failure, Leases, Standby};
-use crate::replica::writer;
 
 impl<S: Standby> Promoting<S> {
     #[must_use]
@@ -44,7 +44,7 @@ impl<S: Standby> Promoting<S> {
     pub(super) async fn put_leases(
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
-    ) -> Result<usize, writer::Error> {
+    ) -> Result<usize, WriteError> {
         let step = self.record.step;
         let mut attaching = Attaching::new(keys);
         while let Some(puts) = attaching.next_puts() {
@@ -54,7 +54,7 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Takes the keys off their leases; how many ran out with them.
-    pub(super) async fn detach_keys(&mut self) -> Result<usize, writer::Error> {
+    pub(super) async fn detach_keys(&mut self) -> Result<usize, WriteError> {
         let keys = self.keys_of_leases().into_iter();
         let without = keys.map(|(key, _)| (key, LeaseId(0))).collect();
         self.put_leases(without).await
@@ -63,7 +63,7 @@ impl<S: Standby> Promoting<S> {
 
 impl<S: Standby + Leases> Promoting<S> {
     /// Grants every lease of the primary under its own id with its own TTL, unless it is there.
-    pub async fn grant_leases(&mut self) -> Result<usize, writer::Error> {
+    pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
         let wanted = self.state.leases();
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
         // What is granted without a fence must not meet a promotion that another process goes on
@@ -105,7 +105,7 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Attaches keys to their leases, with the values that they have. A lease that has run out is
     /// granted again.
-    pub async fn attach_keys(&mut self) -> Result<Attached, writer::Error> {
+    pub async fn attach_keys(&mut self) -> Result<Attached, WriteError> {
         let keys = self.keys_of_leases();
         let count = keys.len();
         let step = self.record.step;
@@ -113,7 +113,7 @@ impl<S: Standby + Leases> Promoting<S> {
         let mut attaching = Attaching::new(keys);
         while let Some(puts) = attaching.next_puts() {
             let written = self.note(step, puts).await;
-            if let Err(writer::Error::Refused(gone @ Failure::LeaseNotFound(_))) = &written
+            if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
                 && wait.again("a lease that ran out", gone).await
             {
                 self.grant_leases().await?;
@@ -132,7 +132,7 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Renews the leases of which a third of the time has passed, so that each client finds its
     /// own with enough left; how many are gone.
-    pub async fn renew_leases(&mut self) -> Result<usize, writer::Error> {
+    pub async fn renew_leases(&mut self) -> Result<usize, WriteError> {
         let kept = self.kept.clone();
         self.persist(async |this| kept.renew(this.standby()).await)
             .await

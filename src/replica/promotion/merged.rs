@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use super::Promoting;
 use crate::etcd::ids::LeaseId;
+use crate::replica::WriteError;
 use crate::replica::leased::Attaching;
 use crate::replica::moved::Moved;
 use crate::replica::standby::Standby;
-use crate::replica::writer;
 
 /// Keys that get a revision each, in about a second. More are written together, and compacted away
 /// with the merged revisions: then every watch is told.
@@ -24,7 +24,7 @@ impl<S: Standby> Promoting<S> {
     /// Brings an aligned standby to the primary's revision, and writes every key anew that was
     /// written in another revision there; how many. Those with a lease are written anyway.
     /// `watches_go_on` unless the standby will be compacted beyond all that clients have seen.
-    pub async fn touch_merged(&mut self, watches_go_on: bool) -> Result<usize, writer::Error> {
+    pub async fn touch_merged(&mut self, watches_go_on: bool) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
         let at = self.writer.raise_revision(&self.stream, last.0).await?;
         if self.record.checkpoint.merged.is_none() {
@@ -53,7 +53,7 @@ impl<S: Standby> Promoting<S> {
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
         at: i64,
-    ) -> Result<(), writer::Error> {
+    ) -> Result<(), WriteError> {
         let (step, last) = (self.record.step, self.record.checkpoint.revision);
         let mut attaching = Attaching::new(keys);
         while let Some(puts) = attaching.next_puts() {
@@ -66,7 +66,7 @@ impl<S: Standby> Promoting<S> {
 
     /// Compacts the standby past its merged revisions, unless raising its revision has done that;
     /// the first revision that is left.
-    pub async fn compact_merged(&mut self) -> Result<Option<i64>, writer::Error> {
+    pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
         let merged = self.record.checkpoint.merged;
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);

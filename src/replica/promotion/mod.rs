@@ -23,7 +23,7 @@ use super::claim::{Wanted, ledger_of};
 use super::commit::now;
 use super::kept::Kept;
 use super::standby::{Auth, Failure, Guard, Standby};
-use super::writer::{self, Writer};
+use super::writer::Writer;
 use crate::client::Wait;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
@@ -33,6 +33,7 @@ use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
+use crate::replica::WriteError;
 
 /// A standby that no stream writes any more, and that is not open for clients yet.
 #[derive(Debug)]
@@ -73,7 +74,7 @@ pub fn promoted_user(ours: &str) -> String {
 
 impl<S: Standby> Replica<S> {
     /// Ends the stream: from now on no process of it can write, whatever is still under way.
-    pub async fn fence(self) -> Result<Promoting<S>, writer::Error> {
+    pub async fn fence(self) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
             checkpoint: self.checkpoint,
             time: now(),
@@ -165,12 +166,12 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Writes the record, with other writes. Waits as long as waiting can help.
-    async fn note(&mut self, step: Step, writes: Vec<Write>) -> Result<(), writer::Error> {
+    async fn note(&mut self, step: Step, writes: Vec<Write>) -> Result<(), WriteError> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "keys of leases".to_owned();
-            return Err(writer::Error::Refused(Failure::TooManyOps(why)));
+            return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
         let writing = self.writer.write(writes, self.record.encode());
         let written = timeout(WRITTEN_WITHIN, Box::pin(writing)).await;
@@ -179,18 +180,18 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// The standby has not taken a write for too long.
-    fn gives_up(&self) -> writer::Error {
+    fn gives_up(&self) -> WriteError {
         let why = self.trouble.borrow().clone();
         let why = why.unwrap_or_else(|| "it does not answer".to_owned());
         let message = format!("nothing was written within {WRITTEN_WITHIN:?}: {why}");
-        writer::Error::Refused(Failure::Unknown(message))
+        WriteError::Refused(Failure::Unknown(message))
     }
 
     /// Tries something until it succeeds, for as long as the standby answers and that can help.
     async fn persist<T>(
         &mut self,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
-    ) -> Result<T, writer::Error> {
+    ) -> Result<T, WriteError> {
         let mut wait = Wait::new(DONE_WITHIN);
         loop {
             let failure = match attempt(self).await {
@@ -199,7 +200,7 @@ impl<S: Standby> Promoting<S> {
             };
             let is_final = matches!(failure, Failure::Refused(_));
             if is_final || !wait.again("the standby", &failure).await {
-                return Err(writer::Error::Refused(failure));
+                return Err(WriteError::Refused(failure));
             }
             if failure.suggests_another_endpoint() {
                 self.writer.standby().try_another_endpoint();
@@ -212,7 +213,7 @@ impl<S: Standby> Promoting<S> {
     /// Raises the standby's revision beyond `seen` and compacts there, so that watches that go on
     /// from a revision of the primary are told instead of hanging. None if that would take too
     /// long.
-    pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, writer::Error> {
+    pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
         self.persist(async |this| this.try_raise_revision(seen).await)
             .await
     }
@@ -232,7 +233,7 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Notes that clients may come.
-    pub async fn open(&mut self) -> Result<(), writer::Error> {
+    pub async fn open(&mut self) -> Result<(), WriteError> {
         // Shared keys belong to the clients from now on.
         let copies = self
             .scope
@@ -246,7 +247,7 @@ impl<S: Standby> Promoting<S> {
 impl<S: Standby + Auth> Promoting<S> {
     /// Goes on as a user of our own and removes the stream's, whose late requests would be applied
     /// otherwise. Nothing to do without auth, or for root, which cannot be removed.
-    pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, writer::Error> {
+    pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
         self.persist(async |this| this.try_change_user(ours).await)
             .await
     }
@@ -264,7 +265,7 @@ impl<S: Standby + Auth> Promoting<S> {
 
     /// Enables auth if the primary had it enabled; true if that is not possible, since no client
     /// could log in as root.
-    pub async fn close_to_strangers(&mut self) -> Result<bool, writer::Error> {
+    pub async fn close_to_strangers(&mut self) -> Result<bool, WriteError> {
         if !self.state.auth().is_enabled() {
             return Ok(false);
         }

@@ -71,8 +71,8 @@ impl Found {
 }
 
 impl Options {
-    /// Finds out what only the old primary has, and saves that. Nobody can change it from then on,
-    /// unless `is_dry`: then nothing is changed or kept.
+    /// Finds out what only the old primary has, and saves that. No client can change it from then
+    /// on, unless `is_dry`: then nothing is changed or kept.
     pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<Found, Fatal> {
         let mut both = Box::pin(self.both()).await?;
         let record = self.promotion(&mut both).await?;
@@ -118,7 +118,7 @@ impl Options {
                 found.old_revision = both.old.size().await?.0;
             }
             let (file, old) = Box::pin(self.save(&both.old, &known)).await?;
-            // What others wrote since somebody began with this belongs to nobody.
+            // Writes of clients after the rejoin began are not saved.
             if is_new {
                 let user = &self.standby.user;
                 let ours = [user.clone(), promoted_user(user)];

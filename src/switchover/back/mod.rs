@@ -5,8 +5,8 @@
 //! a standby --> what the new primary has otherwise, written
 //! ```
 //!
-//! If nobody has changed it since the switch-over, it goes on where it was: with the new primary's
-//! revisions from then on, one by one, as far as they are not compacted.
+//! If no client has changed it since the switch-over, it goes on where it was: with the new
+//! primary's revisions from then on, one by one, as far as they are not compacted.
 
 mod found;
 mod options;

@@ -45,7 +45,7 @@ pub struct Report {
     /// The standby keeps the primary's revisions.
     pub is_aligned: bool,
     pub users_without_password: Vec<String>,
-    /// Somebody writes to it who is no syncer.
+    /// A client still writes to it.
     pub has_other_writers: bool,
     pub steps: Vec<Done>,
 }
@@ -81,7 +81,7 @@ impl Options {
             report.steps = steps.into_done();
             return Ok(report);
         }
-        // First what takes long: then nobody has much time to write to the old primary.
+        // First what takes long: then clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
         steps.done(format!(

@@ -11,7 +11,7 @@ pub struct Surplus {
     /// Created or changed.
     pub written: Vec<String>,
     pub deleted: Vec<String>,
-    /// Gone with their leases, which nobody renewed there.
+    /// Gone with their leases, which no client renewed there.
     pub expired: usize,
     /// Users and roles that were changed.
     pub users: Vec<String>,
@@ -53,7 +53,7 @@ impl Surplus {
 
 fn changed(old: &AuthState, known: &AuthState, key: &DigestKey, ours: &[String]) -> Vec<String> {
     let is_same_user = |one: &User, other: &User| {
-        // Of a password that was set in the clear nobody kept anything.
+        // Of a password that was set in the clear the ledger keeps nothing.
         let digest = |user: &User| user.password.to_digest("", key);
         one.roles == other.roles && (other.password.was_clear() || digest(one) == digest(other))
     };

@@ -1,9 +1,9 @@
 //! What differs between keys of the standby, of the primary and of the ledger. Pure.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use itertools::merge_join_by;
 
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::KeyMeta;
@@ -62,10 +62,8 @@ impl Row {
 impl Differences {
     /// Compares keys with their values, both ascending.
     pub(super) fn compare(&mut self, primary: &[Row], standby: &[KeyValue]) {
-        let (mut primary, mut standby) = (primary.iter().peekable(), standby.iter().peekable());
-        while let Some((ours, theirs)) = next(&mut primary, &mut standby, |a, b| a.name.cmp(&b.key))
-        {
-            match (ours, theirs) {
+        for pair in merge_join_by(primary, standby, |a, b| a.name.cmp(&b.key)) {
+            match pair.left_and_right() {
                 (Some(row), None) => self.note(Kind::Missing, &row.name),
                 (Some(row), Some(there)) if row.value != there.value => {
                     self.note(Kind::Value, &row.name);
@@ -95,9 +93,8 @@ impl Differences {
     /// Compares what the ledger knows with the primary's own word at the same revision, both
     /// ascending.
     pub(super) fn compare_known(&mut self, known: &[(Bytes, Bytes, KeyMeta)], primary: &[Row]) {
-        let (mut known, mut primary) = (known.iter().peekable(), primary.iter().peekable());
-        while let Some((ours, theirs)) = next(&mut known, &mut primary, |a, b| a.0.cmp(&b.name)) {
-            match (ours, theirs) {
+        for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
+            match pair.left_and_right() {
                 (Some((_, _, meta)), Some(row)) if row.is(meta) => {}
                 (Some((name, _, _)), _) => self.note(Kind::Ledger, name),
                 (None, Some(row)) => self.note(Kind::Ledger, &row.name),
@@ -130,27 +127,6 @@ impl Differences {
         let found = self.0.iter();
         found.map(|(kind, found)| (*kind, found.count, found.examples.as_slice()))
     }
-}
-
-type Pair<A, B> = (Option<A>, Option<B>);
-
-/// The next of two ascending lists: both, if they are the same key. None at the end.
-fn next<A, B>(
-    one: &mut std::iter::Peekable<impl Iterator<Item = A>>,
-    other: &mut std::iter::Peekable<impl Iterator<Item = B>>,
-    order: impl Fn(&A, &B) -> Ordering,
-) -> Option<Pair<A, B>> {
-    let order = match (one.peek(), other.peek()) {
-        (None, None) => return None,
-        (Some(_), None) => Ordering::Less,
-        (None, Some(_)) => Ordering::Greater,
-        (Some(a), Some(b)) => order(a, b),
-    };
-    Some(match order {
-        Ordering::Less => (one.next(), None),
-        Ordering::Equal => (one.next(), other.next()),
-        Ordering::Greater => (None, other.next()),
-    })
 }
 
 #[cfg(test)]

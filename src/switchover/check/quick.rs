@@ -71,7 +71,7 @@ impl Both<'_> {
     }
 
     /// The first keys as they are now, if the ledger was read at the latest checkpoint: whatever is
-    /// new there is somebody else's.
+    /// new there is another client's.
     async fn newest(&mut self, range: &KeyRange) -> Result<Option<Page<KeyValue>>, Unread> {
         let Some(latest) = &self.latest else {
             return Ok(None);

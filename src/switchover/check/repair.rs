@@ -1,8 +1,8 @@
-//! Has a standby mended by whoever writes its stream: the process that runs, or this one if none
+//! Has a standby mended by the writer of its stream: the process that runs, or this one if none
 //! does. IO.
 //!
-//! Nobody else may: what is right for a key changes with each batch, and only the writer knows what
-//! the standby holds when its own transaction is applied.
+//! No other process may: what is right for a key changes with each batch, and only the writer knows
+//! what the standby holds when its own transaction is applied.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! Compares what has no revision: leases, users and roles. Pure but for [`Options::state`].
 //!
-//! Nobody tells them as of one moment. If nothing was written to the primary while it was asked,
+//! No call returns them as of one moment. If nothing was written to the primary while it was asked,
 //! its answers are those of each of these moments, and one comparison will do. Otherwise the
 //! primary and then the standby, once it is past that, are asked three times: what is the same each
 //! time was there in between, too.
@@ -32,7 +32,7 @@ pub(super) struct State {
     pub(super) standby: BTreeSet<Finding>,
     /// What the ledger has otherwise.
     pub(super) ledger: BTreeSet<Finding>,
-    /// Set if nobody else wrote to the primary meanwhile.
+    /// Set if no client wrote to the primary meanwhile.
     pub(super) quiet: Option<Quiet>,
 }
 
@@ -191,7 +191,7 @@ pub(super) async fn etcd(client: &Client) -> Result<Etcd, Fatal> {
 struct Leased {
     ttl: i64,
     keys: usize,
-    /// The sum of the keys' hashes, as nobody names them in order.
+    /// The sum of the keys' hashes, as etcd does not name them in order.
     digest: u64,
 }
 

@@ -75,7 +75,7 @@ impl Given {
     /// Notes a call that was done or not.
     pub fn doubt(&mut self, call: &AuthCall) {
         match call {
-            // Whoever is there by that name may be another one than before.
+            // The user of that name may be another one than before.
             AuthCall::AddUser { name, .. } | AuthCall::DeleteUser { name } => {
                 self.0.remove(name);
             }

@@ -191,7 +191,7 @@ impl Draft<'_> {
                 name: name.to_owned(),
             });
         }
-        // It allows everything without them, and 3.6 shows one that nobody granted.
+        // It allows everything without them, and 3.6 shows one that was never granted.
         if name == ROOT {
             return;
         }
@@ -323,7 +323,7 @@ impl Draft<'_> {
             Goal::Short(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
                 shortfall.push((name.to_owned(), why));
-                // Whatever the standby took before must not let anybody in any more; but what an
+                // The previous password must not work any more; but what an
                 // earlier process could not carry either, it has replaced already.
                 (!is_unusable).then_some(NewPassword::Random)
             }
