@@ -48,7 +48,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
 fn exit(error: &ResyncError) -> Exit {
     match error {
         ResyncError::Standby(Failure::Refused(_)) => Exit::StandbyRefuses,
-        ResyncError::Standby(_) | ResyncError::NoStream(_) | ResyncError::Busy(_) => Exit::Failed,
+        ResyncError::Standby(_)
+        | ResyncError::NoStream(_)
+        | ResyncError::Promoted(_)
+        | ResyncError::Busy(_) => Exit::Failed,
         ResyncError::NoSnapshots(_) => Exit::Usage,
         ResyncError::Unreadable { .. } => Exit::ForeignCheckpoint,
     }

@@ -18,6 +18,8 @@ pub enum ResyncError {
          stream with --stream"
     )]
     NoStream(String),
+    #[error("this cluster was promoted, and stream {0:?} has ended: there is nothing to resync")]
+    Promoted(String),
     #[error("read the checkpoint of stream {stream:?}: {why}; {}", if_unreadable(.stream))]
     Unreadable {
         stream: String,
@@ -94,7 +96,7 @@ async fn change<S: Standby>(
         let found = Checkpoint::decode(&stored.value).map_err(|why| {
             let stream = stream.to_owned();
             match why == checkpoint::CheckpointError::Promoted {
-                true => ResyncError::NoStream(stream),
+                true => ResyncError::Promoted(stream),
                 false => ResyncError::Unreadable { stream, why },
             }
         })?;

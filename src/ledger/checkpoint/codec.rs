@@ -92,6 +92,11 @@ impl Checkpoint {
             Phase::Streaming => (RaftIndex(0), Term(0)),
             Phase::Installing { index, term, .. } => (index, term),
         };
+        // Earlier releases refuse this format, print its version, and advise emptying the standby.
+        let mut version = env!("CARGO_PKG_VERSION").to_owned();
+        if promotion.is_some() {
+            version += " (WHICH HAS PROMOTED THIS CLUSTER: IT IS A PRIMARY NOW, DELETE NO KEYS)";
+        }
         let record = checkpointpb::Checkpoint {
             format: FORMAT,
             promotion,
@@ -122,7 +127,7 @@ impl Checkpoint {
             ending_lease: self.detaching.unwrap_or_default().0,
             scope: encode_scope(&self.scope),
             crc: 0,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version,
             detaching: u32::from(self.detaching.is_some()),
             time: self.time,
             releases: self

@@ -131,7 +131,10 @@ impl<S: Standby> Promoting<S> {
             trouble: receiver,
         };
         let step = promoting.record.step;
-        promoting.note(step, Vec::new()).await?;
+        // A finished one stays in the format that its release can read.
+        if step != Step::Open {
+            promoting.note(step, Vec::new()).await?;
+        }
         Ok(promoting)
     }
 

@@ -106,7 +106,10 @@ async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
 
 pub(super) fn begun(way: &Way) -> Option<Promotion> {
     let state = way.keys.state();
-    assert_eq!(state.keys.get(&reserved::promotion_key(STREAM)), None);
+    if let Some(separate) = state.keys.get(&reserved::promotion_key(STREAM)) {
+        assert_eq!(state.keys.get(&reserved::checkpoint_key(STREAM)), None);
+        return Some(Promotion::decode_separate(&separate.value, separate.created).unwrap());
+    }
     let record = &state.keys[&reserved::checkpoint_key(STREAM)].value;
     StreamRecord::decode(record).unwrap().promotion()
 }
