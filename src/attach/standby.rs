@@ -276,7 +276,8 @@ async fn check_requests(
         Fit::All => return is_known,
         Fit::AlmostAll => {
             let found = format!(
-                "the primary takes requests of {longest_said}, and {} of the standby {least_said}: the \
+                "the primary takes requests of {longest_said}, and member {:?} of the standby \
+                 {least_said}: the \
                  stream writes a checkpoint and the names of the keys with each, and halts at one that \
                  does not fit then",
                 least.name

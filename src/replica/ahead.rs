@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_client::GetOptions;
+
 use super::claim::Wanted;
 use super::moved::Moved;
-use super::recorded::known;
-use super::standby::Standby;
+use super::recorded::{Known, known};
+use super::standby::{Etcd, Standby};
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
+use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 
 /// The leases of a stream that goes on, with their TTLs in seconds.
@@ -34,8 +38,11 @@ pub struct Shortfall {
 }
 
 /// Looks at what clients would lack now.
-pub async fn shortfall<S: Standby>(standby: &mut S, stream: &str) -> Result<Shortfall, Fatal> {
+pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
     let known = known(standby, stream, Wanted::Everything).await?;
+    let scope = Scope::new(known.checkpoint.scope.clone())
+        .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    Box::pin(check_count(standby, stream, &known, &scope)).await?;
     let locked_out = known.not_carried;
     if !known.checkpoint.aligned {
         return Ok(Shortfall {
@@ -44,8 +51,6 @@ pub async fn shortfall<S: Standby>(standby: &mut S, stream: &str) -> Result<Shor
             locked_out,
         });
     }
-    let scope = Scope::new(known.checkpoint.scope.clone())
-        .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
     // Without a merge no key can have moved.
     let moved = match known.checkpoint.merged {
         Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
@@ -56,4 +61,43 @@ pub async fn shortfall<S: Standby>(standby: &mut S, stream: &str) -> Result<Shor
         is_merged: known.checkpoint.lacks_history() || !moved.keys.is_empty(),
         locked_out,
     })
+}
+
+/// Fails if a client has deleted keys in the standby since the stream last checked them.
+async fn check_count(
+    standby: &mut Etcd,
+    stream: &str,
+    known: &Known,
+    scope: &Scope,
+) -> Result<(), Fatal> {
+    if scope.is_shared() || !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
+        return Ok(());
+    }
+    // The ledger holds for the standby's latest revision, unless the stream has written since.
+    let latest = standby.about().await?.revision;
+    let record = standby.read(&reserved::checkpoint_key(stream)).await?;
+    let is_idle = record.is_some_and(|record| record.mod_revision == known.written_at);
+    let at = if is_idle { latest } else { known.written_at };
+    let keys = known.state.keys().filter(|(key, _)| scope.contains(key));
+    let mut missing = i64::try_from(keys.count()).unwrap_or(i64::MAX);
+    for range in scope.standby_ranges() {
+        let options = GetOptions::new().with_range(range.request_end());
+        let options = options.with_count_only().with_revision(at);
+        match standby.cluster().get(range.start(), options).await {
+            Ok(answer) => missing -= answer.count(),
+            // Such as after a compaction, which must not prevent a switch-over.
+            Err(failure) => {
+                tracing::warn!(%failure, "cannot count the keys of the standby");
+                return Ok(());
+            }
+        }
+    }
+    if missing > 0 {
+        let missing = counted(missing, "key");
+        let message = format!(
+            "the standby lacks {missing} that a client deleted there: run `etcd-syncer check --repair` first"
+        );
+        return Err(Fatal::new(Exit::Failed, message));
+    }
+    Ok(())
 }

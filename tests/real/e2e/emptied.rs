@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
 
-use crate::harness::{Cluster, Version, attach, paste, wait_phase, wait_same_keys_and_values};
+use crate::harness::{
+    Cluster, Version, attach, command, paste, report, wait_phase, wait_same_keys_and_values,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -46,4 +48,29 @@ async fn an_emptied_standby_is_filled_by_what_is_said() -> Result<()> {
     syncer.respawn()?;
     wait_phase(&mut syncer, "streaming").await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let urls = format!(
+        "--primary-endpoints={}",
+        primary.client_endpoints().join(",")
+    );
+    let _syncer = attach(&primary, &standby, &[&urls]).await?;
+    primary.client().await?.put("a", "1", None).await?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    standby.client().await?.delete("a", None).await?;
+
+    let refused = command("switch", &standby, &["--yes", &urls]).await?;
+    let said = String::from_utf8_lossy(&refused.stderr);
+    ensure!(
+        !refused.status.success() && said.contains("lacks 1 key"),
+        "{said}"
+    );
+    report("check", &standby, &["--repair", &urls]).await?;
+    let again = command("switch", &standby, &["--dry-run", &urls]).await?;
+    ensure!(again.status.success(), "{again:?}");
+    Ok(())
 }
