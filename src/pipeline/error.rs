@@ -30,6 +30,8 @@ pub enum PipelineError {
         index: RaftIndex,
         revision: Revision,
     },
+    #[error("resolve the log: {0}. The primary could not settle it: {1}")]
+    Unsettled(resolve::ResolveError, String),
     /// A source of ready-made updates has lost one.
     #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
     Gap { revision: Revision, key: ShownKey },

@@ -7,8 +7,8 @@ use super::{PipelineError, Resolver};
 
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
-    /// The primary's client URLs are known, and have not failed to answer.
-    is_possible: bool,
+    /// Why the primary cannot be asked.
+    failure: Option<String>,
     /// The write that is to be looked for at the next revision.
     pub(super) open: Option<Box<Change>>,
     /// About the next entry.
@@ -16,15 +16,13 @@ pub(super) struct Inquiry {
 }
 
 impl Resolver {
-    pub fn may_ask_primary(&mut self, is_possible: bool) {
-        self.inquiry.is_possible = is_possible;
-    }
-
     /// Answers [`Polled::Ask`](super::Polled::Ask). Without evidence the entry halts the stream.
-    pub fn answer(&mut self, evidence: Option<Evidence>) {
+    pub fn answer(&mut self, evidence: Result<Evidence, String>) {
         self.inquiry.open = None;
-        self.inquiry.is_possible = evidence.is_some();
-        self.inquiry.evidence.extend(evidence);
+        match evidence {
+            Ok(evidence) => self.inquiry.evidence.push(evidence),
+            Err(why) => self.inquiry.failure = Some(why),
+        }
     }
 
     /// None while an answer or later entries are awaited.
@@ -34,8 +32,9 @@ impl Resolver {
         entry: &Entry,
         halt: resolve::ResolveError,
     ) -> Result<Option<Resolution>, PipelineError> {
-        if !self.inquiry.is_possible {
-            return Err(halt.into());
+        let halt = |why: &str| Err(PipelineError::Unsettled(halt, why.to_owned()));
+        if let Some(why) = &self.inquiry.failure {
+            return halt(why);
         }
         let mut bytes = 0;
         let later = self.queue.iter().skip(1).map(|next| {
@@ -53,7 +52,9 @@ impl Resolver {
                     None
                 }
                 Settled::NeedsEntries => None,
-                Settled::Never => return Err(halt.into()),
+                Settled::Never => {
+                    return halt("its history does not show this entry apart from others");
+                }
             },
         )
     }

@@ -188,6 +188,11 @@ impl Resolver {
                     {
                         releases.note_start(member, entry.index);
                     }
+                    if let Some((releases, _)) = &mut self.releases
+                        && let Some(version) = entry.op.cluster_version()
+                    {
+                        releases.note_cluster_version(version);
+                    }
                     return Ok(Some(resolution?));
                 }
             }
@@ -330,6 +335,24 @@ impl Releases {
         self.members.insert(id, member);
     }
 
+    /// A log that is read from its beginning may start before an upgrade: voters of which nothing
+    /// is known yet ran this older minor release. A new cluster first announces 3.0.
+    fn note_cluster_version(&mut self, version: Version) {
+        if Rules::of(version).is_err() || version.line() >= self.before.lowest.line() {
+            return;
+        }
+        for id in &self.voters {
+            let member = self.members.entry(*id).or_insert(Member {
+                runs: None,
+                started: None,
+                is_logged: false,
+            });
+            member
+                .runs
+                .get_or_insert(self.before.and(Span::one(version)));
+        }
+    }
+
     fn counted(&self) -> impl Iterator<Item = (MemberId, &Member)> {
         let members = self.members.iter();
         members
@@ -372,7 +395,7 @@ impl Releases {
 
     /// What the next process must reckon with.
     pub(super) fn span(&self) -> Span {
-        // At the beginning of the log no member has run anything else, and the release that was
+        // At the beginning of the log nothing tells of another release yet, so the release that was
         // found when we joined stands for all, as it does after a snapshot.
         let is_beginning = self.counted().all(|(_, member)| member.runs.is_none());
         let spans = self.counted().filter_map(|(id, member)| {
@@ -509,6 +532,20 @@ mod tests {
         releases.note_start(A, RaftIndex(3));
         assert_eq!(releases.span(), Span::one(NEW));
         assert_eq!(releases.unknown()[&A].before, one(NEW));
+    }
+
+    #[test]
+    fn a_log_from_before_an_upgrade_is_judged_by_the_older_release_too() {
+        let mut releases = Releases::new(Span::one(NEW), &[], RaftIndex(0));
+        releases.set_voters(&[A.0]);
+        releases.note_start(A, RaftIndex(3));
+        answer(&mut releases, A, NEW, 20);
+        releases.note_cluster_version(Version::new(3, 0, 0));
+        assert_eq!(of(&mut releases, 4), one(NEW));
+        releases.note_cluster_version(OLD);
+        assert_eq!(of(&mut releases, 5), Some(BOTH));
+        releases.note_start(A, RaftIndex(10));
+        assert_eq!(of(&mut releases, 20), one(NEW));
     }
 
     #[test]

@@ -27,19 +27,19 @@ impl<S> Replica<S> {
                 )
                 .await
             }
-            None => None,
+            None => Err("it is asked only by a syncer that has --primary-endpoints".to_owned()),
         };
         self.pipeline.resolver.answer(evidence);
     }
 }
 
-/// Asks every member. None, with the reason in the log, if none answers or two disagree.
+/// Asks every member. Fails if none answers or two disagree.
 async fn find(
     members: &Members,
     primary: ClusterId,
     state: &PrimaryState,
     write: Change,
-) -> Option<Evidence> {
+) -> Result<Evidence, String> {
     let (index, mut wait) = (state.position().index.next(), Wait::new(PATIENCE));
     loop {
         let asked = members
@@ -48,21 +48,20 @@ async fn find(
         let (answers, failures): (Vec<_>, Vec<_>) =
             join_all(asked).await.into_iter().partition_result();
         if !answers.iter().map(|(is_there, _)| is_there).all_equal() {
-            tracing::error!(%index, "members of the primary have applied this entry differently");
-            return None;
+            let why = "ITS OWN MEMBERS DIFFER since this entry; before a resync, replace those that are wrong";
+            return Err(why.to_owned());
         }
         if let Some((is_there, committed)) = answers.into_iter().min() {
             tracing::info!(%index, is_there, "looked for the write of an entry in the primary");
-            return Some(Evidence {
+            return Ok(Evidence {
                 write,
                 is_there,
                 committed,
             });
         }
-        let failure = failures.first()?;
+        let failure = failures.first().ok_or("it has no endpoint")?;
         if matches!(failure, Failure::Refused(_)) || !wait.again("the primary", failure).await {
-            tracing::error!(%index, %failure, "cannot ask the primary how it applied this entry");
-            return None;
+            return Err(format!("cannot read the keys at that revision: {failure}"));
         }
         members.each().for_each(Cluster::leave_endpoint);
     }

@@ -75,9 +75,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Not cancel safe; use `stop`, which lets the batch in flight finish.
     pub async fn follow(&mut self, mut input: Input<impl Feed>, stop: &CancellationToken) -> End {
         input.judge.mark_changed();
-        self.pipeline
-            .resolver
-            .may_ask_primary(input.primary.is_some());
         self.show();
         let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
         let history = History::beginning(index, revision);

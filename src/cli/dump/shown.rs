@@ -66,7 +66,7 @@ impl Show {
             | Op::AuthRoleGet
             | Op::DowngradeVersionTest => Fields::new(),
             Op::ConfChange(change) => conf_change(change),
-            Op::V2 { method, path } => fields(json!({"method": method, "path": path})),
+            Op::V2 { method, path, .. } => fields(json!({"method": method, "path": path})),
             Op::Range(r) => keys(&r.key, &r.range_end),
             Op::Put(put) => self.put(put),
             Op::DeleteRange(r) => keys(&r.key, &r.range_end),

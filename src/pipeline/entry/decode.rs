@@ -7,6 +7,7 @@ use super::error::{EntryError, Problem};
 use super::{Committed, Entry, Header, LeftOut, Op};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::{self, Schema, SchemaError};
+use crate::etcd::version::Version;
 use crate::etcd::wire::{Wire, WireFields};
 
 /// Decodes one committed entry.
@@ -105,6 +106,7 @@ fn decode_v2(data: &Bytes) -> Result<Op, Problem> {
     Ok(Op::V2 {
         method: text(&request.method),
         path: text(&request.path),
+        version: Version::parse(&text(&request.val)).filter(|_| request.path == "/0/version"),
     })
 }
 

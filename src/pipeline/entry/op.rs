@@ -3,6 +3,7 @@
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::LeftOut;
+use crate::etcd::version::Version;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
@@ -42,6 +43,8 @@ pub enum Op {
         method: String,
         /// Path in the v2 tree.
         path: String,
+        /// The cluster version, if the request sets it.
+        version: Option<Version>,
     },
     Range(etcdpb::RangeRequest),
     Put(etcdpb::PutRequest),
@@ -76,6 +79,18 @@ pub enum Op {
 }
 
 impl Op {
+    /// The minor release of the oldest member, if the entry announces it.
+    #[must_use]
+    pub fn cluster_version(&self) -> Option<Version> {
+        if let Self::ClusterVersionSet(request) = self {
+            return Version::parse(&request.ver);
+        }
+        let Self::V2 { version, .. } = self else {
+            return None;
+        };
+        *version
+    }
+
     /// The member that tells its name, as each does when it starts; none if this is something else.
     #[must_use]
     pub fn started_member(&self) -> Option<MemberId> {

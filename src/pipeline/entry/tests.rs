@@ -420,6 +420,7 @@ fn v2_requests_are_told_apart() {
         assert_eq!(
             entry.op,
             Op::V2 {
+                version: crate::etcd::version::Version::parse(value),
                 method: method.into(),
                 path: path.into()
             }

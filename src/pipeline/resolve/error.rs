@@ -42,8 +42,7 @@ pub enum Problem {
     MembersDisagree(&'static str),
     /// An entry that releases apply differently which may have applied it.
     #[error(
-        "{}. With --primary-endpoints and a user that can read the keys, the primary is asked where its \
-         history can tell; else `etcd-syncer resync` begins again with a snapshot of the primary",
+        "{}; `etcd-syncer resync` begins again with a snapshot of the primary",
         releases_differ(*.one, *.other)
     )]
     ReleasesDiffer { one: Version, other: Version },

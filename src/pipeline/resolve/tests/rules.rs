@@ -618,6 +618,7 @@ fn kinds_without_effect_are_counted() {
         })
     };
     let v2 = Op::V2 {
+        version: None,
         method: "PUT".into(),
         path: "/0/version".into(),
     };
