@@ -6,7 +6,9 @@ use super::{host, standby};
 use crate::client::Cluster;
 use crate::config::{Client, Config};
 use crate::etcd::member::Member;
-use crate::exit::Fatal;
+use crate::exit::{Exit, Fatal};
+use crate::pipeline::reserved::checkpoint_key;
+use crate::replica::following;
 use crate::watch::{self, NOT_ROOT};
 
 /// All checks for a watch; `show` hears each at once.
@@ -39,6 +41,29 @@ async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Res
             report.warning("users", NOT_ROOT, None)
         }
         Err(fatal) => return Err(fatal),
+    }
+    if let Err(failure) = cluster.leases().await {
+        report.warning(
+            "leases",
+            format!(
+                "those without keys are not replicated: {}",
+                failure.reason()
+            ),
+            None,
+        );
+    }
+    // A standby that cannot be read is reported below.
+    if let Ok(Some(stored)) = config
+        .standby
+        .open()
+        .cluster()
+        .read(&checkpoint_key(&config.replica.stream))
+        .await
+        && let Ok(held) = following(&stored.value, Exit::Failed)
+        && held.primary == watched.id
+    {
+        watched.expect_history_of(&held);
+        watched.check_history().await?;
     }
     // A managed service may hide both, and a watch needs neither.
     let sizes = tokio::try_join!(cluster.status(), cluster.member_list());

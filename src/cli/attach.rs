@@ -234,7 +234,8 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
 
 const REMOVED: &str = "\
 It is removed, and its place is free. The standby stays as it is, with its checkpoint. To go on from \
-there: `etcd-syncer attach`, and start the process. To use the standby in place of the primary: \
+there: `etcd-syncer attach`, and start the process; one with --source watch needs neither. \
+To use the standby in place of the primary: \
 `etcd-syncer promote`. A process that still runs for the learner ends now, with code 17.";
 
 fn described(found: &Leftover) -> String {

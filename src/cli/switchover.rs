@@ -261,12 +261,16 @@ fn show(done: &Done, out: &mut impl Write) {
 
 fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
+    // That of a watch cannot be compared with the members'.
+    let index = match checkpoint.is_watched() {
+        true => String::new(),
+        false => format!("index {}, ", checkpoint.index),
+    };
     writeln!(
         out,
-        "standby  cluster {}, holds primary {} up to index {}, revision {}, written {}",
+        "standby  cluster {}, holds primary {} up to {index}revision {}, written {}",
         known.cluster,
         checkpoint.primary,
-        checkpoint.index,
         checkpoint.revision,
         ago(checkpoint.time)
     )?;
@@ -317,9 +321,19 @@ fn describe_missing(known: &Known, remains: &Remains, out: &mut impl Write) -> i
             "disks    what the standby lacks of them is brought over first"
         )?;
     }
+    if known.checkpoint.is_watched() {
+        writeln!(
+            out,
+            "users    as of the watch's last poll, unless a member gives a snapshot. If the watch \
+             lacked role root, THE STANDBY OPENS WITHOUT THE PRIMARY'S USERS AND AUTH"
+        )?;
+    }
     let keeps_out = |answer: &Answer| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
+        Some(0) if known.checkpoint.is_watched() => {
+            writeln!(out, "missing  no revision that a surviving member knows of")
+        }
         Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),
         Some(missing) if remains.accepts_loss || known.primary.takes_writes() => writeln!(
             out,

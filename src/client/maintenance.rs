@@ -257,3 +257,15 @@ impl Cluster {
         there.collect::<Result<_, _>>().map_err(failed)
     }
 }
+
+/// Reads `memberID:7 alarm:CORRUPT`, one of the errors in a member's status.
+#[must_use]
+pub fn alarm_of(error: &str) -> Option<(MemberId, AlarmType)> {
+    let field = |name| {
+        let mut fields = error.split_whitespace();
+        fields.find_map(|field| field.strip_prefix(name))
+    };
+    let member = field("memberID:").and_then(|id| id.parse().ok());
+    let kind = AlarmType::from_str_name(field("alarm:")?)?;
+    Some((MemberId(member.unwrap_or_default()), kind))
+}

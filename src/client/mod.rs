@@ -32,6 +32,7 @@ use prost::Message;
 pub use failure::Failure;
 pub use keys::{About, Stored};
 pub use leases::Granted;
+pub use maintenance::alarm_of;
 pub use members::{Figures, Members, Reading};
 pub use wait::{Wait, aloud};
 pub use watch::{Watch, Watched, record};

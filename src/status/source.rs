@@ -28,6 +28,8 @@ pub struct SourceView {
     pub not_in_sync: Option<String>,
     /// The evidence that follows "in sync: yes".
     pub evidence: String,
+    /// The primary has the alarms of a switch-over.
+    pub is_frozen: bool,
     pub held_bytes: usize,
     pub received_bytes: u64,
     pub rows: Vec<SourceRow>,
@@ -83,6 +85,7 @@ impl Page {
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
         // The alert for a stream without progress compares these two.
         self.raft.leader_commit = self.raft.durable + view.missing;
+        self.is_frozen = view.is_frozen;
         self.transport.held_bytes = view.held_bytes;
         self.transport.received_bytes = [(self.source.name.clone(), view.received_bytes)].into();
         let unknown = self.why_not_following(view);

@@ -96,7 +96,7 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     steps.done(if ours.is_empty() {
         "the primary was not frozen".to_owned()
     } else {
-        "the primary takes writes again".to_owned()
+        "the primary takes writes again: see that the syncer still runs".to_owned()
     });
     Ok(())
 }

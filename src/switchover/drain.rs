@@ -57,7 +57,17 @@ pub(super) async fn drain(
     let Some(primary) = primary else {
         return Ok(brought);
     };
-    let fetched = Box::pin(fetch(primary, endpoint)).await.map_err(|error| {
+    let fetched = Box::pin(fetch(primary, endpoint)).await;
+    if let Err(error) = &fetched
+        && missing == 0
+        && held.is_whole()
+    {
+        steps.done(format!(
+            "users, and leases without keys, stay as last polled: {error}"
+        ));
+        return Ok(brought);
+    }
+    let fetched = fetched.map_err(|error| {
         let message = format!(
             "entries are missing that {endpoint} has ({missing}), and it does not give them \
              ({error}): {REMEDY}"
@@ -67,7 +77,7 @@ pub(super) async fn drain(
     if held.is_watched() {
         Box::pin(watched::install(clusters, fetched.path())).await?;
         steps.done(format!(
-            "brought {} over from {endpoint}",
+            "brought users, leases and {} over from {endpoint}",
             counted(missing, "revision")
         ));
         return Ok(missing);
@@ -87,14 +97,17 @@ fn survivor<'a>(
     known: &'a Known,
     held: &Checkpoint,
 ) -> Option<(&'a str, &'a Status)> {
+    let (endpoint, status) = known.primary.furthest()?;
+    // Users and leases change without a revision, and a watch has them as of its last poll.
+    let may_lack_polls =
+        held.is_watched() && !held.is_disowned() && status.ahead_of(held) == Some(0);
     // One that takes writes is ahead all the time, and an operator who forces a promotion knows it.
-    if clusters.remains.accepts_loss || known.primary.takes_writes() {
+    if clusters.remains.accepts_loss || (known.primary.takes_writes() && !may_lack_polls) {
         return None;
     }
-    let (endpoint, status) = known.primary.furthest()?;
     let (ahead, completes) = (status.ahead_of(held)?, !held.is_whole());
     // After the freeze there are only writes that were refused.
-    let has_more = known.checkpoint.frozen.is_none() && ahead > 0;
+    let has_more = known.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
 }
 

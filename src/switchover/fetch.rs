@@ -206,10 +206,7 @@ impl Origin {
         }
         let remedy = match known {
             None => "fetch it with this program, by --primary-endpoints in place of --from",
-            Some(_) => {
-                "run this again, and write any key to the primary meanwhile, such as with `etcdctl \
-                 put`"
-            }
+            Some(_) => "run this again, and write any key to the primary meanwhile",
         };
         let message = format!(
             "a database of etcd 3.4 does not say of which term its last entry is, {index}: {remedy}"

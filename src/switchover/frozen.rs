@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_client::{AlarmAction, AlarmType};
 
-use crate::client::Cluster;
+use crate::client::{Cluster, alarm_of};
 use crate::etcd::ids::MemberId;
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
@@ -62,24 +62,13 @@ fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
 
 /// Whose alarms keep a member from taking writes, by the errors that it names each alarm among.
 pub(super) fn stopped_by(errors: &[String]) -> Vec<MemberId> {
-    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm(error)).collect();
+    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
     // One that etcd has raised stands alone.
     let damaged = alarms
         .iter()
         .filter(|(member, kind)| *kind == AlarmType::Corrupt && !freeze::is_member(*member));
     let damaged = damaged.map(|(member, _)| *member);
     damaged.chain(frozen_by(&alarms)).collect()
-}
-
-/// Reads `memberID:7 alarm:CORRUPT`.
-fn alarm(error: &str) -> Option<(MemberId, AlarmType)> {
-    let field = |name| {
-        let mut fields = error.split_whitespace();
-        fields.find_map(|field| field.strip_prefix(name))
-    };
-    let member = field("memberID:").and_then(|id| id.parse().ok());
-    let kind = AlarmType::from_str_name(field("alarm:")?)?;
-    Some((MemberId(member.unwrap_or_default()), kind))
 }
 
 #[cfg(test)]

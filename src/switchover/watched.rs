@@ -36,7 +36,7 @@ pub(super) async fn is_watched(standby: &mut Etcd, stream: &str) -> Result<bool,
 pub(super) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Option<String>, Fatal> {
     let began = Instant::now();
     Signal::Poll.raise(standby, stream).await?;
-    while Signal::Poll.renew(standby, stream).await? {
+    while Signal::Poll.renew(standby, stream).await? && is_watched(standby, stream).await? {
         if began.elapsed() > POLLED_WITHIN || !standby.is_granted(lease_of(stream)).await? {
             let why = "the standby does not follow: no syncer watches the primary. See `etcd-syncer status`";
             return Ok(Some(why.to_owned()));

@@ -44,7 +44,7 @@ impl Primary {
     pub async fn copy(&self, mut file: &File, folder: &Path) -> Result<Copied, Interruption> {
         self.progress
             .send_modify(|progress| progress.release(Revision(i64::MAX)));
-        self.head().await?;
+        self.check_history().await?;
         let mut reader = Reader::open(self, None).await?;
         let no_snapshot = save(&self.cluster, file).await.err();
         if let Some(reason) = &no_snapshot {

@@ -60,8 +60,14 @@ impl<'a> Follower<'a> {
     }
 
     pub(super) fn send(&self, updates: impl FnOnce(&mut Mirror) -> Vec<Update>) {
+        let updates = updates(&mut self.mirror());
+        if let Some(last) = updates.iter().rfind(|update| update.change.has_users()) {
+            self.primary
+                .progress
+                .send_modify(|progress| progress.users_changed = last.position.index);
+        }
         // The replica says itself why it has ended.
-        let _ended = self.updates.send(updates(&mut self.mirror()));
+        let _ended = self.updates.send(updates);
     }
 
     async fn watch(&self, mut reader: Option<Reader>) -> Interruption {
@@ -119,6 +125,7 @@ impl<'a> Follower<'a> {
                 "it is at revision {head}, and the standby holds {held}"
             )));
         }
+        primary.check_history().await?;
         primary
             .progress
             .send_modify(|progress| progress.note_head(head, asked));

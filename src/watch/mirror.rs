@@ -18,11 +18,23 @@ const USERS_PER_UPDATE: usize = 200;
 /// Of a revision whose events were not seen.
 const UNSEEN: Fingerprint = Fingerprint(0);
 
+/// A lower bound of the primary's raft index less its revision, if the checkpoint's history counts.
+pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
+    match checkpoint.source {
+        _ if checkpoint.is_by_content() || checkpoint.resync => None,
+        Source::Watch(lead) => lead,
+        Source::Raft if checkpoint.index.0 > 1 => {
+            Some(checkpoint.index.0.cast_signed() - checkpoint.revision.0)
+        }
+        Source::Raft | Source::ZooKeeper(_) => None,
+    }
+}
+
 /// Makes a checkpoint of the raft log one of a watch; its index goes on as a counter.
 pub fn adopt(checkpoint: &mut Checkpoint) {
     checkpoint.member = MemberId(0);
     if checkpoint.source == Source::Raft {
-        checkpoint.source = Source::Watch;
+        checkpoint.source = Source::Watch(index_lead(checkpoint));
         (checkpoint.term, checkpoint.fingerprint, checkpoint.releases) = (Term(0), None, None);
     }
 }

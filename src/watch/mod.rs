@@ -16,6 +16,7 @@
 mod copy;
 mod events;
 mod follower;
+mod history;
 pub mod leases;
 mod mirror;
 mod overlay;

@@ -97,7 +97,7 @@ impl Follower<'_> {
     ) -> Result<Duration, Interruption> {
         let (poll, pause) = match polled {
             Ok(warning) => (Poll::Done(warning), self.options.poll_every),
-            Err(end @ Interruption::Compare(_)) => return Err(end),
+            Err(end @ (Interruption::Compare(_) | Interruption::NewHistory(_))) => return Err(end),
             Err(error) => {
                 primary.cluster.leave_endpoint();
                 (Poll::Failed(error.to_string()), RETRY_EVERY)
@@ -135,7 +135,7 @@ impl Follower<'_> {
 
     async fn poll_leases(&self, primary: &Primary) -> Polled {
         self.verified().await;
-        primary.head().await?;
+        primary.check_history().await?;
         let (listed, warning) = match primary.cluster.leases().await {
 Err(Failure::Refused(_)) => (Vec::new(), Some("leases without keys are not replicated: the primary does not list them for --primary-user".to_owned())),
 listed => (listed?, None),
@@ -148,7 +148,7 @@ listed => (listed?, None),
 
     async fn poll_users(&self, primary: &Primary, users: &mut Users) -> Polled {
         self.verified().await;
-        primary.head().await?;
+        primary.check_history().await?;
         let known = self.mirror().state.auth().clone();
         let new = match users.read(primary, &known).await {
             Err(failure) if failure.is_denied() => return Ok(Some(NOT_ROOT.to_owned())),
@@ -161,7 +161,7 @@ listed => (listed?, None),
     /// Counts the keys, and finds compactions.
     async fn poll_keys(&self, primary: &Primary) -> Polled {
         self.verified().await;
-        primary.head().await?;
+        primary.check_history().await?;
         self.count(primary).await?;
         let at = self.mirror().state.position();
         let compacted = primary

@@ -9,10 +9,11 @@ use etcd_client::{GetOptions, GetResponse};
 use tokio::sync::watch;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role};
+use crate::client::{Cluster, Failure, Role, alarm_of};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::range::KeyRange;
+use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
@@ -47,8 +48,9 @@ impl Primary {
         }
         let range = found.map_err(|failure| match failure.is_denied() {
             true => Interruption::Refused(format!(
-                "user {:?} may not read all keys in scope ({}): give one of its roles the right to \
-                 read all keys, or name one prefix that it may read with --include-prefix",
+                "user {:?} may not read one range around all keys in scope ({}): give one of its roles the right to \
+                 read all keys, or name one prefix that it may read with --include-prefix, and run a \
+                 stream for each",
                 client.user,
                 scope.prefixes()
             )),
@@ -109,28 +111,27 @@ impl Primary {
         Ok(Revision(about.revision))
     }
 
-    /// Asks for the revision while no open watch does, so that the lag stays known, and a long
-    /// comparison is not taken for a primary out of reach.
+    /// Looks for a freeze, which no event shows. Also keeps the lag known while no watch is open,
+    /// so that a long comparison is not taken for a primary out of reach.
     pub async fn keep_contact(&self) -> Infallible {
         let primary = self.beside();
         loop {
             tokio::time::sleep(CONTACT_EVERY).await;
-            if self
-                .progress
-                .borrow()
-                .heard
-                .is_some_and(|heard| heard.elapsed() < CONTACT_EVERY)
-            {
-                continue;
-            }
             let asked = Instant::now();
-            match primary.head().await {
-                Ok(head) => self
-                    .progress
-                    .send_modify(|progress| progress.note_head(head, asked)),
+            let (Ok(head), Ok(status)) = tokio::join!(primary.head(), primary.status()) else {
                 // The watch reports a primary that does not answer.
-                Err(_) => primary.cluster.leave_endpoint(),
-            }
+                primary.cluster.leave_endpoint();
+                continue;
+            };
+            let mut alarms = status
+                .iter()
+                .flat_map(|status| status.errors())
+                .filter_map(|error| alarm_of(error));
+            let is_frozen = alarms.any(|(member, _)| freeze::is_member(member));
+            self.progress.send_modify(|progress| {
+                progress.note_head(head, asked);
+                progress.is_frozen = is_frozen;
+            });
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::etcd::ids::Revision;
+use crate::etcd::ids::{RaftIndex, Revision};
 
 /// The outcome of the latest poll.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +26,11 @@ pub struct Progress {
     pub verified: Option<Revision>,
     /// A command waits for the next poll of the users.
     pub is_poll_asked: bool,
+    /// A lower bound of the primary's raft index less its revision.
+    pub index_lead: Option<i64>,
+    pub is_frozen: bool,
+    /// The last update that changed users.
+    pub users_changed: RaftIndex,
     pub leases: Poll,
     pub users: Poll,
     pub keys: Poll,

@@ -49,6 +49,7 @@ impl Reader {
                 repeats: from.is_some(),
                 is_dense,
             },
+            start,
             behind_max: now.0 - start.0 + SLIPPED_MAX,
             trusts_progress,
             sender,
@@ -81,7 +82,7 @@ impl Reader {
 
 /// Earlier releases answer a progress request ahead of their events.
 async fn orders_progress(primary: &Primary) -> bool {
-    let status = primary.cluster.status().await.ok();
+    let status = primary.status().await.ok().flatten();
     let release = status.and_then(|status| Version::parse(status.version()));
     release.is_some_and(|release| {
         release >= Version::new(3, 5, 8) || (release.line() == (3, 4) && release.patch >= 25)
@@ -91,6 +92,7 @@ async fn orders_progress(primary: &Primary) -> bool {
 struct Task {
     primary: Primary,
     sequence: Sequence,
+    start: Revision,
     behind_max: i64,
     trusts_progress: bool,
     sender: mpsc::UnboundedSender<Revised>,
@@ -147,7 +149,10 @@ impl Task {
                 .map(|event| event.key.len() + event.value.len())
                 .sum();
             self.primary.progress.send_modify(|progress| {
-                progress.note_received(revised.revision, revised.bytes(), now);
+                // A repeated revision that filled the buffer would close every new watch.
+                if revised.revision > self.start {
+                    progress.note_received(revised.revision, revised.bytes(), now);
+                }
                 progress.received_bytes += payload as u64;
             });
             // The task is aborted together with the receiver.

@@ -26,6 +26,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 pub struct Users {
     folder: PathBuf,
+    has_listed: bool,
     /// When the last snapshot was tried, and the pause after it.
     tried: Option<(Instant, Duration)>,
     /// Why it failed.
@@ -42,6 +43,7 @@ impl Users {
     pub fn new(folder: PathBuf) -> Self {
         Self {
             folder,
+            has_listed: false,
             tried: None,
             failed: None,
             warning: None,
@@ -64,7 +66,9 @@ impl Users {
     ) -> Result<AuthState, Failure> {
         let status = primary.cluster.auth_status().await?;
         (self.warning, self.pause) = (None, Duration::ZERO);
-        if status == Some((known.is_enabled(), known.revision())) {
+        let is_current = status == Some((known.is_enabled(), known.revision()));
+        // Another history can have the same auth revision, so the lists are read at least once.
+        if is_current && self.has_listed {
             return Ok(known.clone());
         }
         // One connection, so that the snapshot is no older than the lists.
@@ -74,6 +78,7 @@ impl Users {
             Some((enabled, _)) => enabled,
             None => member.is_auth_enabled().await?,
         };
+        self.has_listed = true;
         if status.is_none() {
             self.pause = Duration::from_secs((store.users.len() + store.roles.len()) as u64)
                 .min(10 * MINUTE);
@@ -86,6 +91,9 @@ impl Users {
             ));
         }
         let listed = listed(store, known, known.revision());
+        if is_current && listed == *known {
+            return Ok(listed);
+        }
         let has_unread = listed.users().values().any(|user| user.password == UNREAD);
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed) {

@@ -15,7 +15,7 @@ use crate::replica::{self, Replica};
 pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
     match &replica.checkpoint().source {
         Source::ZooKeeper(mark) => mark.clone(),
-        Source::Raft | Source::Watch => Mark::default(),
+        Source::Raft | Source::Watch(_) => Mark::default(),
     }
 }
 

@@ -237,7 +237,28 @@ async fn a_standby_that_stalls_closes_the_watch() -> Result<()> {
         .wait_status("a closed watch", SOON, is_closed)
         .await?;
     standby.resume(0)?;
-    assert_aligned(&primary, &standby).await
+    assert_aligned(&primary, &standby).await?;
+    // The last revision alone fills the buffer, and comes again with each new watch.
+    let mut client = primary.client().await?;
+    for number in 0..200 {
+        client
+            .put(format!("long/{number}{}", "x".repeat(100_000)), "", None)
+            .await?;
+    }
+    client
+        .delete(
+            "long/",
+            Some(etcd_client::DeleteOptions::new().with_prefix()),
+        )
+        .await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.respawn()?;
+    let status = wait_in_sync(&mut syncer, &primary).await?;
+    ensure!(
+        status["source"]["figures"]["interruptions"] == 0,
+        "{status}"
+    );
+    Ok(())
 }
 
 /// `ETCD_SYNCER_WATCH_CATCH_UP_MAX=100000000` shows the harm of catching up by the watch.

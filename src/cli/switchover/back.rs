@@ -141,7 +141,8 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "{}\nNow start a syncer to it: `etcd-syncer run` with these --standby-endpoints and \
-         --primary-endpoints, which have changed places. Once that is in sync, `etcd-syncer switch` with \
+         --primary-endpoints, which have changed places, and with peer URLs or --source watch. \
+         Once that is in sync, `etcd-syncer switch` with \
          the same ones moves clients back.",
         if report.is_aligned {
             "It keeps the primary's revisions: `etcd-syncer switch --dry-run` will say what clients \

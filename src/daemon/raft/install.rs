@@ -17,6 +17,7 @@ use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
 use crate::status::Phase;
 use crate::switchover::fetch_target;
+use crate::watch::Primary;
 
 impl App {
     /// Gives a standby that a watch wrote its place in the raft log. No revision tells its index,
@@ -35,6 +36,9 @@ impl App {
         let what = "fetching a snapshot, to go on from the checkpoint of a watch";
         tracing::info!("{what}");
         self.turn.contacting(what);
+        let watched = Primary::meet(primary, &config.replica.scope).await?;
+        watched.expect_history_of(replica.checkpoint());
+        watched.check_history().await?;
         let file = copy_file(&config.data_dir).map_err(|error| {
             Fatal::new(
                 Exit::DataDir,

@@ -15,6 +15,7 @@ use super::data_dir::copy_file;
 use super::turn::Turn;
 use crate::config::{Client, OnNewHistory, Watching};
 use crate::etcd::backoff::Backoff;
+use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::ledger::checkpoint::{self, Source};
 use crate::pipeline::resolve::Rules;
@@ -130,6 +131,11 @@ impl Stream<'_> {
             );
         }
         adopt(checkpoint);
+        self.primary.expect_history_of(checkpoint);
+        // Each watch and each copy checks again, and reports a failure.
+        if let Some(Err(error)) = self.turn.unless_stopped(self.primary.check_history()).await {
+            tracing::debug!(%error, "the primary's history is not confirmed yet");
+        }
         let Break(ending) = Box::pin(self.follow_and_compare(replica)).await;
         ending
     }
@@ -142,6 +148,8 @@ impl Stream<'_> {
         let (mut reader, mut backoff) = (None, Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX));
         loop {
             let began = Instant::now();
+            replica.checkpoint_mut().source =
+                Source::Watch(self.primary.progress.borrow().index_lead);
             let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
                 true => Box::pin(self.follow(replica, reader, &mut users)).await?,
                 false => "a comparison was asked for, or not finished".to_owned(),
@@ -155,6 +163,7 @@ impl Stream<'_> {
             );
             self.primary.progress.send_modify(|progress| {
                 progress.comparisons += 1;
+                progress.users_changed = RaftIndex(0);
                 progress.verified = None;
             });
             let comparing = Box::pin(self.compare(replica, why, backoff.next_wait()));
@@ -236,6 +245,9 @@ impl Stream<'_> {
             };
             match Box::pin(copying).await {
                 Ok(copied) => break copied,
+                Err(error @ Interruption::NewHistory(_)) => {
+                    return Break(Ending::NewHistory(error.to_string()));
+                }
                 Err(error) => why = error.to_string(),
             }
             tracing::warn!(reason = why, "cannot copy the primary, retrying");

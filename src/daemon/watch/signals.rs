@@ -49,7 +49,7 @@ impl Stream<'_> {
             progress.send_modify(|progress| progress.is_poll_asked = is_asked);
             return Ok(is_asked);
         }
-        if progress.borrow().is_poll_asked {
+        if progress.borrow().is_poll_asked || self.lacks_users(&progress.borrow()) {
             return Ok(true);
         }
         Signal::Poll.lower(standby, stream).await.map(|()| false)

@@ -52,13 +52,21 @@ impl Stream<'_> {
             missing: u64::try_from(head.0 - durable.0).unwrap_or_default(),
             behind_since,
             error: progress.error.clone(),
-            not_in_sync: why_not_in_sync(progress, durable),
+            not_in_sync: why_not_in_sync(progress, durable).or_else(|| {
+                self.lacks_users(progress)
+                    .then(|| "changed users are being written".to_owned())
+            }),
+            is_frozen: progress.is_frozen,
             evidence: format!("the primary is at revision {head}, and the standby holds {durable}"),
             held_bytes: progress.held_bytes,
             received_bytes: progress.received_bytes,
             rows,
             figures: figures.map(|(name, count)| (name.to_owned(), count)).into(),
         }
+    }
+
+    pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
+        self.turn.board.replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.

@@ -4,7 +4,7 @@ use super::*;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {
-        source: Source::Watch,
+        source: Source::Watch(Some(-7)),
         primary: ClusterId(u64::MAX),
         member: MemberId(2),
         index: RaftIndex(3),

@@ -143,7 +143,7 @@ impl Checkpoint {
 
     #[must_use]
     pub fn is_watched(&self) -> bool {
-        self.source == Source::Watch
+        matches!(self.source, Source::Watch(_))
     }
 
     /// Moves it past an update.

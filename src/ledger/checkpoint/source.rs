@@ -8,7 +8,8 @@ use crate::etcd::pb::checkpointpb::{self, checkpoint};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Raft,
-    Watch,
+    /// With a lower bound of the primary's raft index less its revision.
+    Watch(Option<i64>),
     ZooKeeper(Mark),
 }
 
@@ -17,7 +18,9 @@ impl Source {
         match self {
             Self::Raft => None,
             Self::ZooKeeper(mark) => Some(checkpoint::Source::ZooKeeper(mark.clone())),
-            Self::Watch => Some(checkpoint::Source::Watch(checkpointpb::Watch {})),
+            &Self::Watch(index_lead) => Some(checkpoint::Source::Watch(checkpointpb::Watch {
+                index_lead,
+            })),
         }
     }
 
@@ -25,7 +28,7 @@ impl Source {
         match source {
             None => Self::Raft,
             Some(checkpoint::Source::ZooKeeper(mark)) => Self::ZooKeeper(mark),
-            Some(checkpoint::Source::Watch(_)) => Self::Watch,
+            Some(checkpoint::Source::Watch(watch)) => Self::Watch(watch.index_lead),
         }
     }
 }

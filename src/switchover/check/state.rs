@@ -144,10 +144,7 @@ impl Options {
                 });
             }
         }
-        // A watch writes polled users a moment later, so it needs the further rounds.
-        let is_quiet = is_quiet
-            && !watched::is_watched(&mut standby, &self.stream).await?
-            && primary.index().await? == last;
+        let is_quiet = is_quiet && primary.index().await? == last;
         state.quiet = is_quiet.then_some(Quiet(first, last));
         Ok(state)
     }

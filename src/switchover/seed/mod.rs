@@ -133,7 +133,8 @@ impl Options {
             SourceKind::Raft => (Source::Raft, origin.term_of(&contents.raft)?),
             SourceKind::Watch => {
                 contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
-                (Source::Watch, Term(0))
+                let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
+                (Source::Watch(Some(lead)), Term(0))
             }
         };
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;

@@ -105,13 +105,22 @@ async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
     let mut syncer = watching(&primary, &standby, &[]).await?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
-    for (writes, why) in [(5, "has other events"), (0, "it is at revision 1")] {
+    // No key of the bumped one contradicts the standby.
+    let bump: &[&str] = &["--bump-revision=1000000", "--mark-compacted"];
+    for (writes, args, why) in [
+        (5, &[][..], "has other events"),
+        (0, &[], "it is at revision 1"),
+        (0, bump, "log is too short"),
+    ] {
         primary.client().await?.put("only here", "", None).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         syncer.kill()?;
-        primary.restore(backup.path()).await?;
+        primary.restore_with(backup.path(), args).await?;
+        let mut client = primary.client().await?;
         for _ in 0..writes {
-            put_last(&primary.client().await?).await?;
+            put_last(&client).await?;
+            // Entries without a revision hide that the log is new.
+            client.lease_grant(600, None).await?;
         }
         for why in [why, "an earlier process"] {
             syncer.respawn_with::<&str>([])?;
@@ -127,7 +136,7 @@ async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
                 .count(),
             1
         );
-        syncer.respawn_with(["--on-new-history=copy"])?;
+        syncer.respawn_with(["--on-new-history=copy", "--revisions=any"])?;
         wait_same_keys_and_values(&primary, &standby, SOON).await?;
     }
     Ok(())

@@ -1,7 +1,9 @@
 //! `check`, `switch`, `drill` and `promote` for a stream that a watch writes.
 
 use anyhow::{Result, ensure};
-use etcd_client::{Client, ConnectOptions};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
+use etcd_syncer::etcd::ids::ClusterId;
+use etcd_syncer::pipeline::freeze;
 
 use super::{SOON, clusters, endpoints, said, watching, work};
 use crate::harness::{
@@ -100,5 +102,39 @@ async fn a_promotion_drains_a_survivor_or_its_disk() -> Result<()> {
             );
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6).await?;
+    seed(&primary, &mut standby, &["--source=watch"]).await?;
+    let (mut client, mut copy) = (primary.client().await?, standby.client().await?);
+    client.role_add("early").await?;
+    let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
+    copy.role_get("early").await?;
+    for (action, is_frozen) in [
+        (AlarmAction::Activate, true),
+        (AlarmAction::Deactivate, false),
+    ] {
+        let mut options = AlarmOptions::new();
+        options.with_member(freeze::member(ClusterId(1), "test", 1).0);
+        client
+            .alarm(action, AlarmType::Corrupt, Some(options))
+            .await?;
+        syncer
+            .wait_status("the freeze", SOON, |status| {
+                status["is_frozen"] == is_frozen && status["not_in_sync"].is_string() == is_frozen
+            })
+            .await?;
+    }
+    client.role_add("late").await?;
+    report(
+        "promote",
+        &standby,
+        &["--yes", "--force", &endpoints(&primary)],
+    )
+    .await?;
+    copy.role_get("late").await?;
     Ok(())
 }
