@@ -110,6 +110,11 @@ async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> 
 }
 
 impl StoredCheckpoint {
+    #[must_use]
+    pub fn is_of_zookeeper(&self) -> bool {
+        self.primary_cluster_id == crate::zookeeper::CLUSTER.to_string()
+    }
+
     fn of(checkpoint: &Checkpoint) -> Self {
         let age = super::look::since_1970(SystemTime::now()) - checkpoint.time as f64;
         Self {

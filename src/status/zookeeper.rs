@@ -74,7 +74,7 @@ impl From<&View> for SourceView {
         ];
         Self {
             last_heard: view.synced,
-            missing: (view.backlog + view.missing) as u64,
+            missing: view.backlog as u64,
             behind_since: view.handled,
             error: view.error.clone(),
             not_in_sync: view.not_in_sync(),
@@ -88,6 +88,11 @@ impl From<&View> for SourceView {
 }
 
 impl SourcePage {
+    #[must_use]
+    pub fn is_zookeeper(&self) -> bool {
+        self.name == "zookeeper"
+    }
+
     pub(super) fn add_neighbours(&mut self, (foreign, shadowed): &(Sample, Sample)) {
         for (name, keys, place) in [
             ("foreign", foreign, "beside"),
@@ -95,7 +100,7 @@ impl SourcePage {
         ] {
             self.figures.insert(format!("{name}_keys"), keys.count);
             if keys.count > 0 {
-                let text = format!("other writers have, {place} this stream's, {keys}");
+                let text = format!("other writers have {keys} {place} this stream's");
                 self.rows.push(row(name, text, false));
             }
         }

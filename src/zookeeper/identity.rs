@@ -37,6 +37,10 @@ pub(super) struct Identity {
     pub(super) is_rewound: bool,
     /// The session began before that zxid.
     is_behind: bool,
+    /// This session has shown all anchors.
+    is_verified: bool,
+    /// A stand-in was deleted, and a comparison is to find another.
+    pub(super) lost_anchor: bool,
     doubts: BTreeMap<Bytes, Doubt>,
 }
 
@@ -47,12 +51,15 @@ impl Identity {
             zxid: mark.zxid,
             is_rewound: mark.is_rewound,
             is_behind: false,
+            is_verified: false,
+            lost_anchor: false,
             doubts: BTreeMap::new(),
         }
     }
 
     pub(super) fn connected(&mut self, zxid: i64) {
         self.is_behind = zxid < self.zxid;
+        self.is_verified = false;
     }
 
     /// Takes the result of a read; None if the node is missing.
@@ -63,6 +70,11 @@ impl Identity {
             ctime: node.ctime,
         });
         if let Some(anchor) = self.anchors.iter().find(|anchor| anchor.path == path) {
+            if self.is_verified && !roots.contains(path) && found.as_ref() != Some(anchor) {
+                self.anchors.retain(|anchor| anchor.path != path);
+                self.lost_anchor = true;
+                return;
+            }
             match found {
                 Some(found) if found == *anchor => self.doubts.remove(path),
                 Some(_) => self
@@ -92,7 +104,7 @@ impl Identity {
     pub(super) fn settle(&mut self, zxid: i64, has_missing_nodes: bool) {
         if self.doubts.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
-            self.is_behind = false;
+            (self.is_behind, self.is_verified) = (false, true);
             self.zxid = zxid;
         }
     }
@@ -100,5 +112,37 @@ impl Identity {
     pub(super) fn doubt(&self) -> Option<Doubt> {
         let first = self.doubts.values().next().cloned();
         first.or(self.is_rewound.then_some(Doubt::Rewound))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stand_in_for_the_root_may_be_deleted_but_not_between_sessions() {
+        let mut identity = Identity::new(&Mark::default());
+        let read = |identity: &mut Identity, path: &'static str, czxid: Option<i64>| {
+            let node = czxid.map(|czxid| Node {
+                czxid,
+                ..Node::default()
+            });
+            identity.observe(&["/".into()], &path.into(), node.as_ref());
+            identity.settle(9, false);
+            identity.doubt()
+        };
+        for (path, czxid) in [
+            ("/", Some(0)),
+            ("/a", Some(1)),
+            ("/a", None),
+            ("/b", Some(2)),
+        ] {
+            assert_eq!(read(&mut identity, path, czxid), None);
+        }
+        identity.connected(9);
+        assert_eq!(
+            read(&mut identity, "/b", None),
+            Some(Doubt::Emptied("/b".into()))
+        );
     }
 }

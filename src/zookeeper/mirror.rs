@@ -124,7 +124,9 @@ impl Mirror {
     /// Reads the nodes again for which no event may come: a change of an ACL makes none, and a
     /// missing node has no one-shot watch.
     pub(super) fn retry(&mut self, ledger: &PrimaryState) {
-        if self.comparison.is_empty() {
+        if std::mem::take(&mut self.identity.lost_anchor) {
+            self.compare(ledger);
+        } else if self.comparison.is_empty() {
             let unreadable = self.unreadable.iter().cloned();
             self.comparison = Walk::of(unreadable.chain(self.absent_roots(ledger)));
         }

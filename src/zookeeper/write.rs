@@ -19,10 +19,18 @@ pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
     }
 }
 
+/// The revision counts changed nodes. A zxid would spoil rates: it leaps at each election.
 fn update(replica: &Replica<Etcd>, origin: Origin, change: Change) -> Update {
+    let nodes = (change.puts.len() + change.deletes.len()) as u64;
     let position = Position {
         index: replica.checkpoint().index.next(),
-        revision: Revision(stored_mark(replica).zxid),
+        revision: Revision(
+            replica
+                .checkpoint()
+                .revision
+                .0
+                .saturating_add_unsigned(nodes),
+        ),
         ..Position::START
     };
     Update::new(origin, position, change)

@@ -232,6 +232,9 @@ fn standby(page: &Page) -> String {
             format!("{} of the primary", counted(count(state.keys), "key"))
         }
     };
+    if page.source.is_zookeeper() {
+        return format!("{cluster}: {keys} (counted once a minute)");
+    }
     format!(
         "{cluster}: {keys}{age}, {}, {revisions}",
         counted(count(state.leases), "lease")

@@ -73,7 +73,7 @@ fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> R
         .checkpoint
         .as_ref()
         .ok_or("the checkpoint is unreadable")?;
-    if checkpoint.primary_cluster_id == crate::zookeeper::CLUSTER.to_string() {
+    if checkpoint.is_of_zookeeper() {
         return Err("ZooKeeper has no revisions".to_owned());
     }
     let primary = primary.as_ref()?;

@@ -117,7 +117,7 @@ function details(status) {
   }
   const { primary, standby } = status.scope_keys ?? {};
   const isOfNothing = standby === 0 && !primary;
-  if (status.phase === "streaming" && !isOfNothing) {
+  if (status.phase === "streaming" && !isOfNothing && !isZooKeeper(status)) {
     const owed = revision.primary - revision.standby;
     const later = owed > 0 ? `, once ${count(owed, "revision")} are made up for` : "";
     const [first, last] = revision.merged ?? [];
@@ -145,7 +145,7 @@ function details(status) {
   const number = (keys) => (keys === null || keys === undefined ? "unknown" : digits.format(keys));
   const sides = `${number(primary)} on the primary, ${number(standby)} on the standby`;
   rows.push(["Keys in scope", `${status.scope || "all"}: ${sides}`, isOfNothing ? "busy" : null]);
-  rows.push(["Clusters", `primary ${status.primary_cluster_id ?? "unknown"}, standby `
+  rows.push(["Clusters", `primary ${isZooKeeper(status) ? "ZooKeeper" : status.primary_cluster_id ?? "unknown"}, standby `
     + `${status.standby_cluster_id ?? "unknown"}${status.member_id ? `; we are member ${status.member_id}` : ""}`]);
   return rows;
 }

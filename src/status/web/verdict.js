@@ -1,6 +1,7 @@
 // What the status means: a state (good, busy, bad or calm), a word for it, and the reason.
 
 const isLearner = (status) => status.source.name === "raft";
+const isZooKeeper = (status) => status.source.name === "zookeeper";
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 function verdict(status) {
@@ -35,6 +36,7 @@ function verdict(status) {
     const word = phase === "joining" ? "Joining the primary" : "Contacting the standby";
     return { state: "busy", word, why: sentence(`not in sync: ${waitsFor}`) };
   }
+  if (status.source.figures.holding) return { state: "bad", word: "Holding back deletions", why: sentence(why) };
   const isLate = !status.lag.unknown && status.lag.entries > 0 && !status.not_ready;
   return isLate
     ? { state: "busy", word: "Behind", why: sentence(why) }
@@ -65,7 +67,7 @@ function facts(status, writes) {
     const remark = `the primary's would wait so long for this process${seconds === null ? "" : `, or ${entries(left)}`}`;
     shown.push(left ? ["Log", value, remark] : ["Log", "Too short", "a process that starts now may need a snapshot"]);
   }
-  if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, "revisions of the primary"]);
+  if (writes !== null) shown.push(["Writes", `${rate(writes)}/s`, isZooKeeper(status) ? "nodes" : "revisions of the primary"]);
   return shown;
 }
 
@@ -100,7 +102,7 @@ function stations(status, flows) {
   const leader = status.members?.find((member) => member.is_leader)?.name || raft.leader;
   return [
     {
-      name: "Primary",
+      name: isZooKeeper(status) ? "ZooKeeper" : "Primary",
       state: state(isSilent && isJoined, isSilent),
       index: committed,
       rows: [
@@ -110,7 +112,7 @@ function stations(status, flows) {
       ],
     },
     {
-      name: isLearner(status) ? "Learner" : capital(status.source.name),
+      name: isLearner(status) ? "Learner" : "Watch",
       flow: flows && `${bytes(flows.bytes)}/s`,
       isStill: !flows?.bytes,
       state: state(status.is_voter, !isJoined),

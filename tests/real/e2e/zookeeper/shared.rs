@@ -5,8 +5,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp};
 
-use crate::harness::zookeeper::{PATIENCE, Tree, etcd, keys, provider, three_writers, wait_keys};
-use crate::harness::{Version, attach, on, report};
+use crate::harness::zookeeper::{
+    PATIENCE, Tree, etcd, keys, provider, three_writers, wait_in_sync, wait_keys,
+};
+use crate::harness::{Version, attach, command, on, report};
 
 #[tokio::test]
 async fn two_streams_and_a_person_keep_their_keys() -> Result<()> {
@@ -46,6 +48,21 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     }
     let mut all = keys(&writer, "/").await?;
     all.extend(expected.clone());
+    wait_keys(&standby, &all).await?;
+    // A new learner gets the log from its first entry, so the stream withdraws its keys first.
+    ensure!(command("resync", &standby, &[]).await?.status.success());
+    syncer.wait_exit(PATIENCE).await?;
+    for learner in primary
+        .member_list()
+        .await?
+        .iter()
+        .filter(|it| it.is_learner())
+    {
+        primary.remove_member(learner.id()).await?;
+    }
+    primary.add_learner(&syncer.peer_url()).await?;
+    syncer.respawn()?;
+    wait_in_sync(&mut syncer).await?;
     wait_keys(&standby, &all).await?;
     // With their conditions these deletions exceed one request.
     writer

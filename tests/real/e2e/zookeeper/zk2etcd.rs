@@ -5,8 +5,10 @@ use etcd_client::PutOptions;
 use serde_json::json;
 
 use super::outcome;
-use crate::harness::zookeeper::{PATIENCE, ZooKeeper, delete, etcd, keys, wait_keys};
-use crate::harness::{Syncer, Terminal, Version, eventually, free_port, report};
+use crate::harness::zookeeper::{
+    PATIENCE, ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys,
+};
+use crate::harness::{Syncer, Terminal, Version, eventually, free_port, read_keys, report};
 
 #[tokio::test]
 async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
@@ -63,6 +65,16 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
         "{shown}"
     );
     wait_keys(&etcd, &expected).await?;
+
+    // Another stream adopts none of them, although their values are right.
+    let (revision, _) = read_keys(&client).await?;
+    wait_in_sync(
+        &mut stream(&zookeeper.connect_string(), &etcd)?
+            .stream("second")
+            .spawn()?,
+    )
+    .await?;
+    ensure!(client.get("/dubbo/same", None).await?.kvs()[0].mod_revision() <= revision);
 
     // Without its copy a key is no longer known to be ours.
     client
