@@ -29,11 +29,11 @@ pub(super) struct Args {
     #[arg(long)]
     quick: bool,
     /// Have the standby mended where it differs, by the running syncer, or by this command if none
-    /// is running; then compare again.
+    /// is running and the primary is etcd; then compare again.
     #[arg(long, alias = "fix")]
     repair: bool,
     /// For a stream from ZooKeeper: also overwrite the keys that stand in the place of nodes,
-    /// unless they have a lease or belong to another stream.
+    /// unless they have a lease or belong to another stream that runs.
     #[arg(long, requires = "repair")]
     take: bool,
     /// Compare the members of the primary with each other instead, each by a digest of its own
@@ -72,6 +72,7 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
         .zookeeper
         .check(args.standby.min_version())
         .map_err(usage)?;
+    let scope = args.zookeeper.scope(&ensemble.chroot).map_err(usage)?;
     let (standby, runtime) = (args.standby.check().map_err(usage)?, super::runtime()?);
     super::process::warn_of_retired();
     let requests = [
@@ -79,8 +80,13 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
         args.take.then_some(Request::Take),
     ];
     let requests: Vec<Request> = requests.into_iter().flatten().collect();
-    let checking =
-        super::zookeeper::check(&ensemble, &standby, &args.stream.name, &requests, args.json);
+    let checking = super::zookeeper::check(
+        (&ensemble, scope),
+        &standby,
+        &args.stream.name,
+        &requests,
+        args.json,
+    );
     runtime
         .block_on(aloud("comparing", checking))
         .map_err(cannot_tell)

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use tokio_util::sync::CancellationToken;
+
 use super::{ask, report};
-use crate::client::{Role, aloud};
+use crate::client::{Cluster, Role, aloud};
 use crate::config::{Client, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
+use crate::pipeline::scope::Scope;
 use crate::zookeeper::check::{Finding, compare};
 use crate::zookeeper::client::Ensemble;
 use crate::zookeeper::request::{Request, scope_of};
@@ -36,14 +39,38 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
         .map_err(|error| Fatal::new(Exit::Usage, error))?;
     let (runtime, stream) = (super::runtime()?, &args.stream.name);
     let standby = runtime.block_on(aloud("connecting", standby.connect(Role::STANDBY)))?;
-    runtime.block_on(scope_of(&standby, stream))?;
-    let question =
-        format!("Delete every key of stream {stream:?} whose node is missing in ZooKeeper now?");
-    if !args.yes && !ask::is_confirmed(&question)? {
-        return Err(Fatal::new(Exit::Failed, "nothing was changed"));
+    runtime
+        .block_on(scope_of(&standby, stream))?
+        .ok_or_else(no_stream)?;
+    if !args.yes {
+        let state = runtime.block_on(describe(&standby, stream))?;
+        if !ask::is_confirmed(&format!(
+            "{state}.\nDelete every key whose node is missing?"
+        ))? {
+            return Err(Fatal::new(
+                Exit::Failed,
+                format!("nothing was changed; {state}"),
+            ));
+        }
     }
-    report::say(&runtime.block_on(Request::AllowDeletions.send(&standby, stream))?)?;
+    report::say(&runtime.block_on(async {
+        let stop = super::process::stop_on_signals(async {})?;
+        Box::pin(Request::AllowDeletions.send(&standby, stream, &stop)).await
+    })?)?;
     Ok(Exit::Ok)
+}
+
+fn no_stream() -> Fatal {
+    Fatal::new(
+        Exit::Failed,
+        "the standby has no stream from ZooKeeper: start one first",
+    )
+}
+
+async fn describe(standby: &Cluster, stream: &str) -> Result<String, Fatal> {
+    let state =
+        Box::pin(Request::Describe.send(standby, stream, &CancellationToken::new())).await?;
+    Ok(format!("stream {stream:?}: {state}"))
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -54,18 +81,29 @@ struct Report {
     /// Complete lists.
     keys: BTreeMap<Finding, Vec<String>>,
     seconds: f64,
+    /// There is no stream yet.
+    is_preview: bool,
+    /// The state of the running process, if keys differ.
+    process: Option<String>,
 }
 
 impl Report {
     fn verdict(&self) -> (Exit, &'static str) {
         if self.keys.keys().any(|finding| finding.is_difference()) {
-            let text =
-                "DIFFERENT: see `etcd-syncer status`; if that is in sync, mend it with --repair";
+            let text = match self.is_preview {
+                true => "DIFFERENT: the first copy will write the missing keys",
+                false => "DIFFERENT: see `etcd-syncer status`; if that is in sync, use --repair",
+            };
             (Exit::Failed, text)
         } else if self.keys.contains_key(&Finding::Unreadable) {
             (
                 Exit::CannotTell,
                 "NOT ALL NODES WERE COMPARED: check --zookeeper-user and its password",
+            )
+        } else if self.nodes == 0 {
+            (
+                Exit::CannotTell,
+                "NO NODE WAS FOUND: check --zookeeper-prefix and the chroot",
             )
         } else if self.keys.contains_key(&Finding::Shadowed) {
             (Exit::Ok, "equal, but for the keys of other writers")
@@ -77,7 +115,7 @@ impl Report {
 
 /// Sends the requests for a repair, if any, and compares.
 pub(super) async fn check(
-    ensemble: &Ensemble,
+    (ensemble, given): (&Ensemble, Scope),
     standby: &Client,
     stream: &str,
     requests: &[Request],
@@ -85,26 +123,43 @@ pub(super) async fn check(
 ) -> Result<Exit, Fatal> {
     let began = Instant::now();
     let standby = standby.connect(Role::STANDBY).await?;
-    let scope = scope_of(&standby, stream).await?;
+    let stored = scope_of(&standby, stream).await?;
+    match &stored {
+        None if !requests.is_empty() => return Err(no_stream()),
+        Some(scope) if scope.prefixes() != given.prefixes() => {
+            tracing::warn!("using the stream's prefixes, not {}", given.prefixes())
+        }
+        Some(_) | None => {}
+    }
+    let (begun, scope) = (stored.is_some().then_some(stream), stored.unwrap_or(given));
     for request in requests {
-        Box::pin(request.send(&standby, stream)).await?;
+        Box::pin(request.send(&standby, stream, &CancellationToken::new())).await?;
     }
     let patience = if requests.is_empty() {
         PATIENCE
     } else {
         REPAIR_PATIENCE
     };
-    let found = Box::pin(compare(ensemble, &standby, (stream, &scope), patience)).await?;
+    let found = Box::pin(compare(ensemble, &standby, (begun, &scope), patience)).await?;
     let mut report = Report {
         scope: scope.prefixes().to_string(),
         nodes: found.nodes,
         zxid: found.zxid,
         keys: BTreeMap::new(),
+        is_preview: begun.is_none(),
+        process: None,
         seconds: began.elapsed().as_secs_f64(),
     };
     for (key, finding) in found.findings {
         let key = String::from_utf8_lossy(&key).into_owned();
         report.keys.entry(finding).or_default().push(key);
+    }
+    if !report.is_preview && report.verdict().0 == Exit::Failed {
+        report.process = Some(
+            describe(&standby, stream)
+                .await
+                .unwrap_or_else(|it| it.message),
+        );
     }
     report::print(&report, as_json, print)?;
     Ok(report.verdict().0)
@@ -139,6 +194,15 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         if keys.len() > KEYS_SHOWN {
             writeln!(out, "  and more: --json lists all")?;
         }
+    }
+    if report.is_preview {
+        writeln!(
+            out,
+            "there is no stream yet: keys that it would adopt count as equal"
+        )?;
+    }
+    if let Some(state) = &report.process {
+        writeln!(out, "{state}")?;
     }
     writeln!(out, "{}", report.verdict().1)
 }

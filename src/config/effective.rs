@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
 use super::spelling::is_set;
 use super::values::Listen;
-use super::{Config, File, Urls};
+use super::{Config, File, Source, Urls};
 use crate::tls::shown_path;
 
 #[derive(Debug, Serialize)]
@@ -92,7 +92,11 @@ fn is_for_zookeeper(option: &Arg) -> bool {
 /// Values that depend on other options.
 fn derived(config: &Config, name: &str) -> Option<String> {
     let primary = config.primary.as_ref();
+    let scope = &config.replica.scope;
     match name {
+        "shared" if scope.is_shared() => Some("true".to_owned()),
+        "revisions" if scope.is_shared() => Some("any".to_owned()),
+        "compaction" if matches!(config.source, Source::ZooKeeper(_)) => Some("none".to_owned()),
         "data-dir" => Some(config.data_dir.display().to_string()),
         "standby-endpoints" => Some(config.standby.endpoints.join(",")),
         "standby-user" => Some(config.standby.user.clone()),

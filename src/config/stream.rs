@@ -64,7 +64,8 @@ pub struct StreamArgs {
     rewrite_prefix: Vec<String>,
 
     /// Share the keys in scope with other streams and writers: a key is changed only if it is
-    /// absent, or if this stream wrote it last. Stores each key twice, and cannot be changed later.
+    /// absent, or if this stream wrote it last. Stores each key twice, copies no users, and cannot
+    /// be changed later.
     #[arg(long, env = "ETCD_SYNCER_SHARED")]
     shared: bool,
 

@@ -30,11 +30,11 @@ pub struct EnsembleArgs {
         long,
         env = "ETCD_SYNCER_ZOOKEEPER_SERVERS",
         value_delimiter = ',',
-        value_name = "HOST:PORT,.."
+        value_name = "ADDR,.."
     )]
     zookeeper_servers: Vec<String>,
 
-    /// Nodes to copy, each with all nodes below it. A stream keeps the prefixes that it began with.
+    /// Nodes to copy, each with all nodes below it.
     #[arg(
         long,
         env = "ETCD_SYNCER_ZOOKEEPER_PREFIX",
@@ -188,7 +188,7 @@ impl EnsembleArgs {
         })
     }
 
-    fn scope(&self, chroot: &Bytes) -> Result<Scope, ConfigError> {
+    pub fn scope(&self, chroot: &Bytes) -> Result<Scope, ConfigError> {
         let include = paths("zookeeper-prefix", &self.zookeeper_prefix)?;
         let mut exclude = paths("zookeeper-exclude-prefix", &self.zookeeper_exclude_prefix)?;
         if chroot.is_empty() {

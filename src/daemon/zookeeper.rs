@@ -49,9 +49,10 @@ async fn list_leftovers(turn: &Turn, copied: &CancellationToken) -> Infallible {
     copied.cancelled().await;
     let (standby, options) = (turn.standby(), &turn.config.replica);
     let remarks = [
-        "leftovers without a node stay until they are deleted; `etcd-syncer check` lists them",
+        "leftovers without a node stay until they are deleted; `etcd-syncer check` with the same \
+         servers, endpoints and stream lists them",
         "keys with another value than their nodes were not adopted; \
-         `etcd-syncer check --repair --take` takes them over",
+         `etcd-syncer check --repair --take` with the same servers, endpoints and stream takes them",
     ];
     match check::leftovers(standby.cluster(), &options.stream, &options.scope).await {
         Ok(lists) => {

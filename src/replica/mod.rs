@@ -74,7 +74,8 @@ pub use auth::{AuthView, Reconciler};
 pub use backlog::{EXACT_REPLAY_MAX, HURRIED_REPLAY_MAX};
 pub use check::Checked;
 pub use claim::{
-    Claim, Contact, ContactError, Found, Wanted, check_not_promoted, first_contact, if_unreadable,
+    Claim, Contact, ContactError, Found, Wanted, check_no_overlap, check_not_promoted,
+    first_contact, if_unreadable,
 };
 pub use commit::CommitError;
 pub use end::End;
@@ -232,6 +233,10 @@ impl<S: Standby> Replica<S> {
     where
         S: standby::Auth,
     {
+        // The users of a shared cluster belong to its other writers, too.
+        if self.options.scope.is_shared() {
+            return Ok(());
+        }
         self.writer.check().await?;
         let state = self.pipeline.state();
         let (auth, digest_key) = (state.auth(), state.digest_key());

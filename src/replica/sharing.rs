@@ -15,6 +15,17 @@ use crate::pipeline::plan::Write;
 const KEYS_AT_ONCE: usize = 500;
 
 impl<S: Standby + Leases> Replica<S> {
+    /// The standby's revision after the last write.
+    #[must_use]
+    pub fn standby_revision(&self) -> i64 {
+        self.at
+    }
+
+    /// Has the other writers' keys counted again now.
+    pub fn survey_again(&self) {
+        self.shown.neighbours.outdated.notify_one();
+    }
+
     /// Puts the stream's keys back that other writers have deleted.
     pub(super) async fn put_back_deleted(&mut self) -> Result<(), CommitError> {
         let deleted = self.shown.neighbours.deleted.send_replace([].into());

@@ -138,7 +138,7 @@ impl Page {
             self.judge_source(&board.source.borrow(), now);
         }
         if let Some(counted) = &*board.replica.neighbours.counted.borrow() {
-            self.source.add_neighbours(counted);
+            self.add_neighbours(counted);
         }
         self.leases = LeasesPage::of(self);
         self.complete(&board.commands);

@@ -5,7 +5,7 @@ use super::family::{Family, metric};
 use super::page::Page;
 use super::source::{SourcePage, SourceRow, SourceView};
 use crate::etcd::plural::counted;
-use crate::replica::standby::shared::Sample;
+use crate::replica::standby::shared::Counts;
 use crate::zookeeper::View;
 use crate::zookeeper::client::Watches;
 
@@ -38,6 +38,13 @@ fn rows(view: &View) -> Vec<SourceRow> {
     ));
     if view.is_compared && view.absent_prefixes.count > 0 && view.not_in_sync().is_none() {
         let text = format!("ZooKeeper has no node for {}", view.absent_prefixes);
+        rows.push(row("prefix", text, true));
+    }
+    if view.outside > 0 {
+        let text = format!(
+            "{} of earlier prefixes stay as they are",
+            counted(view.outside, "key")
+        );
         rows.push(row("prefix", text, true));
     }
     if view.has_applications {
@@ -92,16 +99,32 @@ impl SourcePage {
     pub fn is_zookeeper(&self) -> bool {
         self.name == "zookeeper"
     }
+}
 
-    pub(super) fn add_neighbours(&mut self, (foreign, shadowed): &(Sample, Sample)) {
+impl Page {
+    pub(super) fn add_neighbours(&mut self, counts: &Counts) {
+        let Counts {
+            foreign,
+            shadowed,
+            stopped_owner,
+        } = counts;
+        if let Some(stream) = stopped_owner {
+            let remedy = match self.source.is_zookeeper() {
+                true => "take them with `etcd-syncer check --repair --take`",
+                false => "delete them, so that this stream puts its own",
+            };
+            self.not_in_sync.get_or_insert(format!("stream {stream:?} has no process, and its keys stand in the place of this stream's: start it, or {remedy}"));
+        }
         for (name, keys, place) in [
             ("foreign", foreign, "beside"),
             ("shadowed", shadowed, "in the place of"),
         ] {
-            self.figures.insert(format!("{name}_keys"), keys.count);
+            self.source
+                .figures
+                .insert(format!("{name}_keys"), keys.count);
             if keys.count > 0 {
                 let text = format!("other writers have {keys} {place} this stream's");
-                self.rows.push(row(name, text, false));
+                self.source.rows.push(row(name, text, false));
             }
         }
     }

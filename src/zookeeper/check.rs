@@ -13,6 +13,7 @@ use super::client::{Disconnect, Ensemble, Session};
 use super::path;
 use super::walk::Walk;
 use crate::client::{Cluster, Failure};
+use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::shared::{Copies, Detail, Pair, Standing};
@@ -42,7 +43,10 @@ impl Finding {
         matches!(self, Self::Missing | Self::Extra | Self::Value)
     }
 
-    fn of(node: Option<&Outcome>, pair: &Pair) -> Option<Self> {
+    fn of(node: Option<&Outcome>, pair: &Pair, is_preview: bool) -> Option<Self> {
+        if is_preview && let (Some(Outcome::Node(node)), Some(key)) = (node, &pair.public) {
+            return (key.value != node.data || key.lease != LeaseId(0)).then_some(Self::Shadowed);
+        }
         match (node, &pair.copy, pair.standing()) {
             (Some(Outcome::Denied), ..) => Some(Self::Unreadable),
             (Some(Outcome::Node(node)), Some(copy), _) if node.data != copy.value => {
@@ -70,14 +74,18 @@ impl From<Disconnect> for Fatal {
     }
 }
 
-/// Compares everything; a difference has `patience` to go away.
+/// Compares everything; a difference has `patience` to go away. Without a stream it is a preview:
+/// the keys that a first copy would adopt count as equal.
 pub async fn compare(
     ensemble: &Ensemble,
     standby: &Cluster,
-    (stream, scope): (&str, &Scope),
+    (stream, scope): (Option<&str>, &Scope),
     patience: Duration,
 ) -> Result<Comparison, Fatal> {
-    let (roots, copies) = (&scope.prefixes().include, Copies::of(stream));
+    let (roots, copies) = (
+        &scope.prefixes().include,
+        Copies::of(stream.unwrap_or_default()),
+    );
     let session = ensemble.connect(roots, 0).await;
     let mut session = session.map_err(|reason| Fatal::new(Exit::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
@@ -87,7 +95,10 @@ pub async fn compare(
         scope.standby_ranges(),
         Detail::Values,
         |key, pair| {
-            findings.extend(Finding::of(tree.remove(&key).as_ref(), &pair).map(|it| (key, it)));
+            findings.extend(
+                Finding::of(tree.remove(&key).as_ref(), &pair, stream.is_none())
+                    .map(|it| (key, it)),
+            );
         },
     );
     scan.await?;
@@ -102,7 +113,11 @@ pub async fn compare(
         let tree = read(&mut session, &suspects, None).await?;
         let mut pairs = copies.pairs(standby, &suspects, Detail::Values).await?;
         for path in suspects {
-            match Finding::of(tree.get(&path), &pairs.remove(&path).unwrap_or_default()) {
+            match Finding::of(
+                tree.get(&path),
+                &pairs.remove(&path).unwrap_or_default(),
+                stream.is_none(),
+            ) {
                 Some(finding) => findings.insert(path, finding),
                 None => findings.remove(&path),
             };
@@ -111,7 +126,7 @@ pub async fn compare(
     }
     let foreign = having(&findings, |finding| finding == Finding::Foreign);
     let unclaimed = copies.unclaimed(standby, &foreign).await?;
-    findings.extend(unclaimed.into_keys().map(|key| (key, Finding::Leftover)));
+    findings.extend(unclaimed.into_iter().map(|key| (key, Finding::Leftover)));
     Ok(Comparison {
         nodes,
         zxid: session.zxid,
@@ -167,5 +182,5 @@ pub async fn leftovers(
     let survey = copies.survey(standby, scope.standby_ranges()).await?;
     let foreign = copies.unclaimed(standby, &survey.foreign).await?;
     let shadowed = copies.unclaimed(standby, &survey.shadowed).await?;
-    Ok([foreign, shadowed].map(|pairs| pairs.into_keys().collect()))
+    Ok([foreign, shadowed])
 }

@@ -47,7 +47,15 @@ pub async fn follow(
     show: &(dyn Fn(&View) + Sync),
 ) -> Result<Infallible, replica::CommitError> {
     Box::pin(recover(replica)).await?;
-    let (scope, mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
+    let (scope, mut mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
+    if mark.began_at == 0 {
+        mark.began_at = replica.standby_revision();
+    }
+    let outside = replica
+        .state()
+        .keys()
+        .filter(|(key, _)| !scope.contains(key))
+        .count();
     let mut follower = Follower {
         mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
         started: (
@@ -56,7 +64,10 @@ pub async fn follow(
         ),
         fenced: Instant::now(),
         backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
-        view: View::default(),
+        view: View {
+            outside,
+            ..View::default()
+        },
         settings,
         replica,
         show,
@@ -161,7 +172,7 @@ impl Follower<'_> {
             }
             Box::pin(self.step(session)).await?;
             self.view.synced = Some(synced);
-            if self.mirror.is_settled() {
+            if self.mirror.is_compared() && self.mirror.is_round_over() {
                 self.view.handled = Some(round);
             }
             self.publish();
@@ -204,7 +215,9 @@ impl Follower<'_> {
             log_events(&change);
         }
         self.replica.standby().adopt(match is_first_copy {
-            true => Adoption::SameValue,
+            true => Adoption::SameValue {
+                before: self.mirror.mark().began_at,
+            },
             false => Adoption::Never,
         });
         let mut skipped = Vec::new();
@@ -214,6 +227,9 @@ impl Follower<'_> {
         }
         self.mirror.skipped(skipped, self.replica.state());
         self.view.is_copied = stored_mark(self.replica).is_copied;
+        if is_first_copy && self.view.is_copied {
+            self.replica.survey_again();
+        }
         Ok(())
     }
 
@@ -225,8 +241,7 @@ impl Follower<'_> {
             return Ok(());
         }
         self.replica.check_fence().await?;
-        let is_current = self.view.error.is_none() && self.mirror.is_compared();
-        if is_current && let Err(failure) = Box::pin(self.serve_request()).await? {
+        if let Err(failure) = Box::pin(self.serve_request()).await? {
             tracing::warn!(error = %failure, "cannot serve the requests of operators, retrying");
         }
         Ok(())
@@ -240,7 +255,10 @@ impl Follower<'_> {
             Ok(Some(open)) => open,
             none => return Ok(none.map(drop)),
         };
+        let is_current = self.view.error.is_none() && self.mirror.is_compared();
         let answer = match request {
+            Request::Describe => self.view.summary(),
+            _ if !is_current => return Ok(Ok(())),
             Request::AllowDeletions => {
                 self.mirror.allow_deletions(self.replica.state());
                 format!(
@@ -261,9 +279,10 @@ impl Follower<'_> {
                     Ok(survey) => survey,
                     Err(failure) => return Ok(Err(failure)),
                 };
-                self.replica.standby().adopt(Adoption::AnyValue);
+                self.replica.standby().adopt(Adoption::Orphans);
                 self.replica.put_back(survey.shadowed).await?;
                 self.replica.standby().adopt(Adoption::Never);
+                self.replica.survey_again();
                 "took over the unclaimed keys".to_owned()
             }
         };
@@ -298,6 +317,9 @@ fn log_news(previous: &View, view: &View) {
     if view.is_compared && !previous.is_compared {
         let (nodes, missing) = (view.nodes.nodes, view.missing);
         tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");
+        if view.absent_prefixes.count > 0 {
+            tracing::warn!(prefixes = %view.absent_prefixes, "cannot find or read a prefix");
+        }
     }
     match (&previous.held, &view.held) {
         (None, Some(held)) => tracing::error!(reason = held.reason, "holding back deletions"),

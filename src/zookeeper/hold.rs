@@ -15,10 +15,16 @@ const FEW: u64 = 10;
 const PAUSE: Duration = Duration::from_secs(3);
 /// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
 const FALL_MAX: Duration = Duration::from_secs(15);
+/// A longer time without a count is an outage. Providers get a window to register after it.
+const OUTAGE: Duration = Duration::from_secs(10);
 
-/// True if more than one in `share` of the nodes, or of the ephemeral ones, are gone.
+/// True if more than one in `share` of the nodes of any kind are gone.
 fn has_lost(before: Census, now: Census, share: u64) -> bool {
-    let pairs = [(before.nodes, now.nodes), (before.ephemeral, now.ephemeral)];
+    let pairs = [
+        (before.nodes, now.nodes),
+        (before.ephemeral, now.ephemeral),
+        (before.providers, now.providers),
+    ];
     let is_many = |(before, now): (u64, u64)| before.saturating_sub(now) > FEW.max(before / share);
     pairs.into_iter().any(is_many)
 }
@@ -27,6 +33,7 @@ fn highest(one: Census, other: Census) -> Census {
     Census {
         nodes: one.nodes.max(other.nodes),
         ephemeral: one.ephemeral.max(other.ephemeral),
+        providers: one.providers.max(other.providers),
     }
 }
 
@@ -45,6 +52,8 @@ pub(super) struct Brake {
     /// The highest count of each recent second.
     peaks: VecDeque<(u64, Census)>,
     last: Census,
+    counted: Duration,
+    grace_until: Duration,
     trend: Option<Trend>,
     pub(super) hold: Option<Hold>,
 }
@@ -55,6 +64,8 @@ impl Brake {
             hold_for,
             peaks: VecDeque::new(),
             last: stored,
+            counted: Duration::ZERO,
+            grace_until: Duration::ZERO,
             trend: None,
             hold: hold.filter(|_| !hold_for.is_zero()),
         }
@@ -67,13 +78,18 @@ impl Brake {
 
     /// When the hold ends by itself, as time since 1970.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        Some(Duration::from_secs(self.hold?.since).saturating_add(self.hold_for))
+        let end = Duration::from_secs(self.hold?.since).saturating_add(self.hold_for);
+        Some(end.max(self.grace_until))
     }
 
     /// Takes the count of nodes that exist `now`; true if deletions may be written.
     pub(super) fn allows(&mut self, live: Census, now: Duration) -> bool {
         if self.hold_for.is_zero() {
+            self.last = live;
             return true;
+        }
+        if now > std::mem::replace(&mut self.counted, now) + OUTAGE {
+            self.grace_until = now + self.hold_for.min(WINDOW);
         }
         if let Some(hold) = self.hold {
             let is_back = !has_lost(hold.before.unwrap_or_default(), live, 10);
@@ -85,7 +101,8 @@ impl Brake {
             }
             return is_over;
         }
-        let peak = self.peak(live, now);
+        self.note(live, now);
+        let peak = self.peak();
         if has_lost(peak, live, 2) {
             self.trend = None;
             self.hold = Some(Hold {
@@ -119,9 +136,8 @@ impl Brake {
         self.trend
     }
 
-    /// The highest count within the window. The previous count is valid until now, however long
-    /// ZooKeeper was away.
-    fn peak(&mut self, live: Census, now: Duration) -> Census {
+    /// The previous count was valid until now, however long ZooKeeper was away.
+    fn note(&mut self, live: Census, now: Duration) {
         let previous = std::mem::replace(&mut self.last, live);
         match self.peaks.back_mut() {
             Some((second, peak)) if *second == now.as_secs() => *peak = highest(*peak, previous),
@@ -129,7 +145,14 @@ impl Brake {
         }
         let oldest = now.saturating_sub(WINDOW).as_secs();
         self.peaks.retain(|(second, _)| *second >= oldest);
-        self.peaks.iter().map(|(_, peak)| *peak).fold(live, highest)
+    }
+
+    /// The highest count within the window.
+    pub(super) fn peak(&self) -> Census {
+        self.peaks
+            .iter()
+            .map(|(_, peak)| *peak)
+            .fold(self.last, highest)
     }
 }
 
@@ -139,9 +162,10 @@ mod tests {
 
     /// Plays (second, providers) after a start with `stored`: `+` deletes, `.` waits, `H` holds.
     fn play(hold_for: u64, stored: u64, counts: &[(u64, u64)]) -> String {
-        let census = |ephemeral| Census {
-            nodes: ephemeral + 5_000,
-            ephemeral,
+        let census = |providers| Census {
+            nodes: providers + 5_000,
+            ephemeral: providers + 3_000,
+            providers,
         };
         let mut brake = Brake::new(Duration::from_secs(hold_for), census(stored), None);
         let verdicts = counts.iter().map(|(second, count)| {
@@ -164,11 +188,11 @@ mod tests {
             (2, 800),
             (4, 500),
             (6, 499),
-            (605, 0),
-            (606, 0),
-            (607, 0),
+            (15, 0),
+            (16, 0),
+            (17, 0),
         ];
-        assert_eq!(play(600, 1_000, &counts), "+..HH++");
+        assert_eq!(play(10, 1_000, &counts), "+..HH++");
         assert_eq!(play(0, 1_000, &counts), "+++++++");
     }
 
@@ -189,6 +213,12 @@ mod tests {
     #[test]
     fn a_loss_during_a_long_outage_is_held() {
         assert_eq!(play(600, 1_000, &[(0, 1_000), (3_600, 400)]), "+H");
+    }
+
+    #[test]
+    fn a_hold_does_not_run_out_during_an_outage() {
+        let counts = [(0, 0), (100, 0), (110, 0), (119, 0), (120, 0)];
+        assert_eq!(play(20, 1_000, &counts), "HHHH+");
     }
 
     #[test]

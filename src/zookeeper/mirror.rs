@@ -9,6 +9,10 @@
 //! An event only says where to look. A key is deleted only after the server has answered "no node"
 //! for its very path. Each step is written before the next batch is read, so an older read never
 //! overwrites a newer one.
+//!
+//! A comparison first finds out which nodes exist, at a cost that grows with the changes and not
+//! with the providers. Only then does it read the data of the known ones. So deletions go on even
+//! if no connection lasts for a whole comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,11 +49,17 @@ pub(super) struct Mirror {
     /// The reads for one set of events. Later events wait for the next round, so each round ends.
     round: Walk,
     comparison: Walk,
+    /// Known ephemeral nodes that no list of this comparison has shown yet, and the others.
+    unlisted: BTreeSet<Bytes>,
+    listed: Vec<Bytes>,
+    /// This session has shown which nodes exist.
+    is_counted: bool,
     /// The batch in flight. Data sorts before children: see [`Self::absorb`].
     asked: BTreeMap<Read, Lane>,
     /// The whole tree has been read in this session.
     is_compared: bool,
     is_copied: bool,
+    began_at: i64,
     /// Keys of the ledger whose nodes are gone.
     missing: BTreeSet<Bytes>,
     /// The other keys of the ledger.
@@ -70,7 +80,7 @@ impl Mirror {
         mark: &Mark,
         ledger: &PrimaryState,
     ) -> Self {
-        let live = census(ledger, &BTreeSet::new());
+        let live = census(&scope, ledger, &BTreeSet::new());
         Self {
             scope,
             watches: Watches::default(),
@@ -79,6 +89,10 @@ impl Mirror {
             asked: BTreeMap::new(),
             is_compared: false,
             is_copied: mark.is_copied,
+            began_at: mark.began_at,
+            unlisted: BTreeSet::new(),
+            listed: Vec::new(),
+            is_counted: false,
             missing: BTreeSet::new(),
             live,
             unreadable: BTreeSet::new(),
@@ -86,7 +100,7 @@ impl Mirror {
             damaged: BTreeSet::new(),
             fixed: 0,
             identity: Identity::new(mark),
-            brake: Brake::new(hold, live, mark.hold),
+            brake: Brake::new(hold, mark.peak.unwrap_or(live), mark.hold),
         }
     }
 
@@ -103,19 +117,25 @@ impl Mirror {
     /// A new session has set its watches at `zxid`.
     pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
         self.watches = watches;
-        self.is_compared = false;
+        (self.is_counted, self.is_compared) = (false, false);
         self.round = Walk::of([]);
         self.identity.connected(zxid);
         self.compare(ledger);
     }
 
-    /// Reads every known node again; those that can have new children come first.
+    /// Reads every known node again. A list shows the missing ones that have returned.
     pub(super) fn compare(&mut self, ledger: &PrimaryState) {
-        let mut known: Vec<_> = ledger.keys().collect();
-        known.sort_by_key(|(_, meta)| meta.version == EPHEMERAL);
-        let known = known
-            .into_iter()
-            .map(|(key, _)| Bytes::copy_from_slice(key));
+        let mut known = Vec::new();
+        (self.unlisted, self.listed) = Default::default();
+        for (key, meta) in ledger.keys() {
+            if !self.scope.contains(key) || self.missing.contains(key) {
+                continue;
+            }
+            match meta.version {
+                EPHEMERAL => self.unlisted.extend([Bytes::copy_from_slice(key)]),
+                _ => known.push(Bytes::copy_from_slice(key)),
+            }
+        }
         let skipped = self.unreadable.iter().chain(&self.too_large).cloned();
         let roots = self.absent_roots(ledger).into_iter();
         self.comparison = Walk::of(roots.chain(known).chain(skipped));
@@ -145,7 +165,7 @@ impl Mirror {
     }
 
     pub(super) fn reads_left(&self) -> usize {
-        self.round.len() + self.comparison.len()
+        self.round.len() + self.comparison.len() + self.unlisted.len() + self.listed.len()
     }
 
     /// The reads that may hide a change. A periodic comparison is not expected to find any.
@@ -164,9 +184,9 @@ impl Mirror {
         }
     }
 
-    /// True if every change before the start of the last round has been read.
+    /// True if it is known which nodes existed at the start of the last round.
     pub(super) fn is_settled(&self) -> bool {
-        self.is_compared && self.is_round_over()
+        self.is_counted && self.is_round_over()
     }
 
     pub(super) fn is_compared(&self) -> bool {
@@ -205,6 +225,8 @@ impl Mirror {
                         let child = path::child(&path, &name);
                         if !self.is_live(&child, ledger) && self.scope.contains(&child) {
                             self.walk(lane).push((Aspect::Data, child));
+                        } else {
+                            self.listed.extend(self.unlisted.take(&child));
                         }
                     }
                 }
@@ -213,20 +235,40 @@ impl Mirror {
                 Outcome::Missing => {
                     self.observe(&path, None);
                     if let Some(known) = ledger.key(&path)
-                        && self.missing.insert(path)
+                        && self.missing.insert(path.clone())
                     {
-                        count(&mut self.live, known, -1);
+                        count(&mut self.live, &path, known, -1);
                         self.fixed += u64::from(lane == Lane::Comparison);
                     }
                 }
                 Outcome::Denied => {
                     self.revive(&path, ledger);
+                    // No list will tell whether these have returned.
+                    let below = self
+                        .missing
+                        .range::<Bytes, _>(&path..)
+                        .take_while(|it| it.starts_with(&path));
+                    if !self.is_counted {
+                        self.unlisted.extend(below.cloned());
+                    }
                     self.unreadable.insert(path);
                 }
             }
         }
-        self.is_compared |= self.reads_left() == 0;
+        if self.round.is_empty() && self.comparison.is_empty() {
+            self.next_stage();
+        }
         puts
+    }
+
+    fn next_stage(&mut self) {
+        if self.unlisted.is_empty() {
+            self.is_counted = true;
+            self.is_compared |= self.listed.is_empty();
+            self.comparison = Walk::of(std::mem::take(&mut self.listed));
+        } else {
+            self.comparison = Walk::of(std::mem::take(&mut self.unlisted));
+        }
     }
 
     fn found(
@@ -255,10 +297,10 @@ impl Mirror {
         let (known, is_intact) = (ledger.key(&path), !self.damaged.remove(&path));
         match known {
             Some(known) if is_intact && *known == meta => return None,
-            Some(known) => count(&mut self.live, known, -1),
+            Some(known) => count(&mut self.live, &path, known, -1),
             None => {}
         }
-        count(&mut self.live, &meta, 1);
+        count(&mut self.live, &path, &meta, 1);
         self.fixed += u64::from(self.is_copied && lane == Lane::Comparison);
         // A provider that registers again makes no event for its consumers.
         let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
@@ -277,7 +319,7 @@ impl Mirror {
         if self.missing.remove(path)
             && let Some(known) = ledger.key(path)
         {
-            count(&mut self.live, known, 1);
+            count(&mut self.live, path, known, 1);
         }
     }
 
@@ -320,7 +362,7 @@ impl Mirror {
     pub(super) fn skipped(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
         if !paths.is_empty() {
             self.too_large.extend(paths);
-            self.live = census(ledger, &self.missing);
+            self.live = census(&self.scope, ledger, &self.missing);
         }
     }
 
@@ -337,9 +379,14 @@ impl Mirror {
         Some(Held {
             keys,
             reason: format!(
-                "more than half of the nodes vanished within a minute: ZooKeeper has {} of {}, and \
-                 {} of {} ephemeral ones",
-                live.nodes, before.nodes, live.ephemeral, before.ephemeral
+                "too many nodes vanished within a minute: ZooKeeper has {} of {} nodes, {} of {} \
+                 ephemeral ones and {} of {} providers",
+                live.nodes,
+                before.nodes,
+                live.ephemeral,
+                before.ephemeral,
+                live.providers,
+                before.providers
             ),
             seconds_left: Some(self.brake.deadline()?.saturating_sub(now).as_secs()),
         })
@@ -353,21 +400,30 @@ impl Mirror {
             is_rewound: self.identity.is_rewound,
             is_copied: self.is_copied,
             hold: self.brake.hold,
+            peak: Some(self.brake.peak()),
+            began_at: self.began_at,
         }
     }
 }
 
-fn count(census: &mut Census, meta: &KeyMeta, change: i64) {
+fn count(census: &mut Census, path: &[u8], meta: &KeyMeta, change: i64) {
+    // Dubbo's consumers are ephemeral, too, and may outnumber the providers.
+    if path.rsplit(|byte| *byte == b'/').nth(1) == Some(b"providers") {
+        census.providers = census.providers.saturating_add_signed(change);
+    }
     census.nodes = census.nodes.saturating_add_signed(change);
     if meta.version == EPHEMERAL {
         census.ephemeral = census.ephemeral.saturating_add_signed(change);
     }
 }
 
-fn census(ledger: &PrimaryState, missing: &BTreeSet<Bytes>) -> Census {
+fn census(scope: &Scope, ledger: &PrimaryState, missing: &BTreeSet<Bytes>) -> Census {
     let mut census = Census::default();
-    for (_, meta) in ledger.keys().filter(|(key, _)| !missing.contains(*key)) {
-        count(&mut census, meta, 1);
+    for (key, meta) in ledger
+        .keys()
+        .filter(|(key, _)| scope.contains(key) && !missing.contains(*key))
+    {
+        count(&mut census, key, meta, 1);
     }
     census
 }

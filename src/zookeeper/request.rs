@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+use tokio_util::sync::CancellationToken;
 
 use crate::client::{Cluster, Failure, Wait};
 use crate::etcd::ids::LeaseId;
@@ -15,34 +16,48 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::lock::lease_of;
+use crate::replica::standby::shared::stream_names;
 
-const TTL_SECONDS: u8 = 30;
+const TTL_SECONDS: i64 = 3;
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
+    /// Say which deletions are held back, and why.
+    Describe,
     AllowDeletions,
     Compare,
     /// Take over the unclaimed keys that stand in the place of nodes.
     Take,
 }
 
-/// The scope of a stream from ZooKeeper.
-pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Scope, Fatal> {
-    let stored = standby.read(&reserved::checkpoint_key(stream)).await?;
-    let checkpoint = stored
-        .map(|stored| Checkpoint::decode(&stored.value))
-        .transpose();
-    match checkpoint.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))? {
-        Some(checkpoint) if checkpoint.scope.mode == Mode::ZooKeeper => {
-            Scope::new(checkpoint.scope).map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
-        }
-        Some(_) | None => {
-            let message = format!(
-                "the standby has no stream {stream:?} from ZooKeeper: name it with --stream"
-            );
-            Err(Fatal::new(Exit::Failed, message))
+/// The scope of a stream from ZooKeeper; None if the standby has no such stream under any name.
+pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, Fatal> {
+    let mut others = Vec::new();
+    for name in stream_names(standby).await? {
+        let stored = standby.read(&reserved::checkpoint_key(&name)).await?;
+        match stored.map(|stored| Checkpoint::decode(&stored.value)) {
+            Some(Ok(found)) if found.scope.mode != Mode::ZooKeeper => {}
+            Some(Ok(found)) if name == stream => {
+                return Scope::new(found.scope)
+                    .map(Some)
+                    .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error));
+            }
+            Some(Ok(_)) => others.push(name),
+            Some(Err(error)) if name == stream => {
+                return Err(Fatal::new(Exit::ForeignCheckpoint, error));
+            }
+            Some(Err(_)) | None => {}
         }
     }
+    if others.is_empty() {
+        return Ok(None);
+    }
+    let message = format!(
+        "the standby has no stream {stream:?} from ZooKeeper: give --stream {}",
+        others.join(" or ")
+    );
+    Err(Fatal::new(Exit::Failed, message))
 }
 
 fn prefix(stream: &str) -> String {
@@ -54,20 +69,26 @@ impl Request {
         let name = match self {
             Self::AllowDeletions => "allow-deletions",
             Self::Compare => "compare",
+            Self::Describe => "describe",
             Self::Take => "take",
         };
         (prefix(stream) + name).into()
     }
 
-    /// Returns the answer of the running process.
-    pub async fn send(self, standby: &Cluster, stream: &str) -> Result<String, Fatal> {
+    /// Returns the answer of the running process. Withdraws the request on `stop`.
+    pub async fn send(
+        self,
+        standby: &Cluster,
+        stream: &str,
+        stop: &CancellationToken,
+    ) -> Result<String, Fatal> {
         let lock = standby.look_at_leases(&[lease_of(stream)]).await?;
         if lock.iter().all(Option::is_none) {
             let message = format!("no process runs for stream {stream:?}: start it first");
             return Err(Fatal::new(Exit::Failed, message));
         }
         let (key, lease) = (self.key(stream), LeaseId(fastrand::i64(1..)));
-        for granted in standby.grant(&[(lease, TTL_SECONDS.into())]).await {
+        for granted in standby.grant(&[(lease, TTL_SECONDS)]).await {
             granted?;
         }
         let put = TxnOp::put(
@@ -76,13 +97,17 @@ impl Request {
             Some(PutOptions::new().with_lease(lease.0)),
         );
         standby.txn(&Txn::new().and_then([put])).await?;
-        let mut wait = Wait::new(Duration::from_secs(TTL_SECONDS.into()));
+        let mut wait = Wait::new(ANSWER_WITHIN);
         let (mut answer, why) = (None, "it answers once it has read the whole tree");
-        while answer.is_none() && wait.again("the running process", &why).await {
+        let mut goes_on = true;
+        while answer.is_none() && goes_on {
+            let pause = stop.run_until_cancelled(wait.again("the running process", &why));
+            goes_on = pause.await == Some(true);
+            standby.renew(&[lease]).await?;
             answer = standby.read(&key).await?.filter(|it| !it.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
-        let silent = "the running process has not answered: see `etcd-syncer status`";
+        let silent = "withdrew the request without an answer: see `etcd-syncer status`";
         let answer = answer.ok_or_else(|| Fatal::new(Exit::Failed, silent))?;
         Ok(String::from_utf8_lossy(&answer.value).into_owned())
     }
@@ -97,7 +122,13 @@ impl Request {
             .await?;
         let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
         Ok(open.find_map(|kv| {
-            let mut known = [Self::AllowDeletions, Self::Compare, Self::Take].into_iter();
+            let mut known = [
+                Self::Describe,
+                Self::AllowDeletions,
+                Self::Compare,
+                Self::Take,
+            ]
+            .into_iter();
             Some((
                 known.find(|it| it.key(stream) == kv.key())?,
                 kv.mod_revision(),

@@ -64,6 +64,7 @@ impl Server {
         } else if parent.is_empty() || self.nodes.contains_key(parent) {
             let new = Node {
                 czxid: self.zxid,
+                is_ephemeral: path.ends_with(['c', 'd']),
                 ..Node::default()
             };
             self.nodes.entry(path.to_owned()).or_insert(new).mzxid = self.zxid;
@@ -250,4 +251,39 @@ fn keys_below_an_unreadable_node_stay() {
     stream.mirror.retry(&stream.ledger);
     stream.settle();
     assert!(stream.is_equal() && stream.mirror.unreadable.is_empty());
+}
+
+#[test]
+fn deletions_go_on_although_no_comparison_ends() {
+    let mut server = Server::with(&["/r"], 0);
+    (0..600).for_each(|number| server.change(&format!("/r/{number}d"), false));
+    let mut stream = Stream::of(server);
+    stream.server.change("/r/99d", true);
+    stream.reconnect();
+    (0..3).for_each(|_| stream.step(|_| ()));
+    assert!(stream.is_equal() && !stream.mirror.is_compared());
+}
+
+#[test]
+fn outstanding_deletions_do_not_count_as_a_loss_after_a_restart() {
+    let mut stream = Stream::of(Server::with(&["/r"], 0));
+    for generation in 0..4 {
+        stream.server.nodes.retain(|path, _| path == "/r");
+        (0..20).for_each(|number| {
+            stream
+                .server
+                .change(&format!("/r/{generation}-{number}d"), false)
+        });
+        stream.mirror = Mirror::new(
+            scope(),
+            Duration::MAX,
+            &stream.mirror.mark(),
+            &stream.ledger,
+        );
+        stream.reconnect();
+        (0..3).for_each(|_| stream.step(|_| ()));
+    }
+    assert_eq!(stream.ledger.keys().len(), 81);
+    stream.settle();
+    assert!(stream.is_equal());
 }

@@ -27,6 +27,8 @@ pub struct View {
     pub nodes: Census,
     /// Keys whose nodes are gone.
     pub missing: usize,
+    /// Keys that were copied under earlier prefixes.
+    pub outside: usize,
     pub held: Option<Held>,
     pub absent_prefixes: Sample,
     pub unreadable: Sample,
@@ -65,6 +67,18 @@ impl fmt::Display for Held {
 }
 
 impl View {
+    pub(super) fn summary(&self) -> String {
+        match (&self.error, &self.held) {
+            (Some(error), _) => error.clone(),
+            (None, Some(Held { keys, reason, .. })) => format!(
+                "following {}, and holding back the deletion of {}: {reason}",
+                self.server,
+                counted(keys, "key")
+            ),
+            (None, None) => format!("following {}, and holding back no deletions", self.server),
+        }
+    }
+
     /// Why the keys are not the tree, although there is a session.
     #[must_use]
     pub fn not_in_sync(&self) -> Option<String> {
@@ -78,11 +92,17 @@ impl View {
         } else if self.unreadable.count > 0 {
             format!(
                 "ZooKeeper denies reading the nodes of {}: set --zookeeper-user and \
-                 --zookeeper-password-file to a user that may",
+                 --zookeeper-password-file to a user that may (ZooKeeper does not report a wrong \
+                 password)",
                 self.unreadable
             )
         } else if self.too_large.count > 0 {
             format!("cannot write {}: {}", self.too_large, self.refusal)
+        } else if self.nodes.nodes == 0 {
+            format!(
+                "ZooKeeper at {} has no node for any prefix: check --zookeeper-prefix and the chroot",
+                self.server
+            )
         } else if self.missing > 0 && self.backlog == 0 {
             let keys = counted(self.missing, "key");
             format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")

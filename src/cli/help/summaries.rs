@@ -195,6 +195,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ("repair", "Mend the differences"),
             ("members", "Compare the primary's members instead"),
             ("max-rate", "Bytes to read per second"),
+            ("zookeeper-servers", "Compare with ZooKeeper instead"),
             JSON,
             STANDBY,
             PRIMARY,

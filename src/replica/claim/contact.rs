@@ -3,7 +3,8 @@
 use super::others;
 use super::refusal::{Claim, ContactError, failed};
 use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, Source, StreamRecord};
+use crate::pipeline::scope::Mode;
 use crate::replica::read_record;
 use crate::replica::standby::{About, Guard, Standby};
 
@@ -35,6 +36,10 @@ pub async fn first_contact<S: Standby>(
         return Err(ContactError::SameCluster(cluster));
     }
     let (guard, checkpoint) = match unless_promoted(standby, claim.stream).await? {
+        Some((record, guard)) if has_new_nodes(&record, claim) => {
+            check_no_overlap(standby, claim).await?;
+            (guard, Some(rescoped(record, claim)))
+        }
         Some((record, guard)) => (guard, Some(belongs(record, claim)?)),
         None => {
             check_nothing_there(standby, cluster, claim).await?;
@@ -86,9 +91,27 @@ pub(in crate::replica) async fn unless_promoted<S: Standby>(
     }
 }
 
-async fn check_nothing_there<S: Standby>(
+fn has_new_nodes(record: &Checkpoint, claim: &Claim<'_>) -> bool {
+    let wanted = claim.scope.prefixes();
+    record.scope != *wanted && [record.scope.mode, wanted.mode] == [Mode::ZooKeeper; 2]
+}
+
+/// A stream from ZooKeeper compares its whole scope at each start, so that may change. Keys outside
+/// it stay in the ledger, and are followed again when their prefix returns.
+fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
+    tracing::warn!(previous = %record.scope, "the prefixes of the stream have changed");
+    record.scope = claim.scope.prefixes().clone();
+    if let Source::ZooKeeper(mark) = &mut record.source {
+        mark.anchors
+            .retain(|anchor| claim.scope.contains(&anchor.path));
+        (mark.is_copied, mark.began_at, mark.peak) = (false, 0, None);
+    }
+    record
+}
+
+/// Fails if another stream writes to the same keys, unless both share them.
+pub async fn check_no_overlap<S: Standby>(
     standby: &mut S,
-    cluster: ClusterId,
     claim: &Claim<'_>,
 ) -> Result<(), ContactError> {
     if let Some(other) = others::sharing(standby, claim).await? {
@@ -99,6 +122,15 @@ async fn check_nothing_there<S: Standby>(
             time: other.time,
         });
     }
+    Ok(())
+}
+
+async fn check_nothing_there<S: Standby>(
+    standby: &mut S,
+    cluster: ClusterId,
+    claim: &Claim<'_>,
+) -> Result<(), ContactError> {
+    check_no_overlap(standby, claim).await?;
     if claim.scope.is_shared() {
         return Ok(());
     }

@@ -37,7 +37,7 @@ pub use load::Wanted;
 pub(super) use load::ledger_of;
 
 pub(super) use contact::unless_promoted;
-pub use contact::{Contact, check_not_promoted, first_contact};
+pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
 pub(super) use refusal::failed;
 pub use refusal::{Claim, ContactError, if_unreadable};
 

@@ -62,6 +62,26 @@ impl<S: Standby> Promoting<S> {
 }
 
 impl<S: Standby + Leases> Promoting<S> {
+    /// Makes every shared key of the primary exist, and no other stream's: the copies end with the
+    /// promotion, so nothing would put it back. Keys that clients wrote here stay theirs.
+    async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
+        let mut wait = Wait::new(DONE_WITHIN);
+        loop {
+            let keys = self
+                .persist(async |this| this.standby().reclaim().await)
+                .await?;
+            if keys.is_empty() {
+                return Ok(());
+            }
+            self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect())
+                .await?;
+            let why = Failure::NotApplied("other writers keep changing them".to_owned());
+            if !wait.again("the shared keys", &why).await {
+                return Err(WriteError::Refused(why));
+            }
+        }
+    }
+
     /// Grants every lease of the primary under its own id with its own TTL, unless it is there.
     pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
         let wanted = self.state.leases();
@@ -106,6 +126,7 @@ impl<S: Standby + Leases> Promoting<S> {
     /// Attaches keys to their leases, with the values that they have. A lease that has run out is
     /// granted again.
     pub async fn attach_keys(&mut self) -> Result<Attached, WriteError> {
+        Box::pin(self.reclaim_keys()).await?;
         let keys = self.keys_of_leases();
         let count = keys.len();
         let step = self.record.step;

@@ -257,7 +257,7 @@ impl<S: Standby + Auth> Promoting<S> {
 
     async fn try_change_user(&mut self, ours: &str) -> Result<Option<String>, Failure> {
         let standby = self.writer.standby();
-        if ours == ROOT || !standby.is_auth_enabled().await? {
+        if ours == ROOT || self.scope.is_shared() || !standby.is_auth_enabled().await? {
             return Ok(None);
         }
         let name = promoted_user(ours);
@@ -269,7 +269,7 @@ impl<S: Standby + Auth> Promoting<S> {
     /// Enables auth if the primary had it enabled; true if that is not possible, since no client
     /// could log in as root.
     pub async fn close_to_strangers(&mut self) -> Result<bool, WriteError> {
-        if !self.state.auth().is_enabled() {
+        if !self.state.auth().is_enabled() || self.scope.is_shared() {
             return Ok(false);
         }
         let can_root_log_in = !self.not_carried.contains("root");
@@ -296,7 +296,7 @@ impl<S: Standby + Auth> Promoting<S> {
         if self.record.step > Step::Fenced && self.detach_keys().await? > 0 {
             checkpoint.phase = Phase::BY_CONTENT;
         }
-        if let Some(ours) = ours {
+        if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
             take_user_back(self.writer.standby(), ours).await?;
         }
         checkpoint.writer = fastrand::u64(1..);

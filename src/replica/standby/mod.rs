@@ -102,6 +102,11 @@ pub trait Standby: Send {
         request::enough_bytes(&request::txn(refused, &[]))
     }
 
+    /// The stream's shared keys that are absent or another stream's. Later puts take them over.
+    fn reclaim(&mut self) -> impl Future<Output = Result<Vec<Bytes>, Failure>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
     /// Reads one key, linearizably.
     fn read(&mut self, key: &Bytes)
     -> impl Future<Output = Result<Option<Stored>, Failure>> + Send;

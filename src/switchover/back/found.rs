@@ -15,7 +15,7 @@ use crate::pipeline::freeze;
 use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::Etcd;
-use crate::replica::{Wanted, promoted_user, state_at};
+use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_user, state_at};
 use crate::snapshot::{self, DbFile};
 use crate::switchover::steps::Steps;
 
@@ -98,7 +98,7 @@ impl Options {
         }
         let is_new = begun.is_none();
         let was = &record.checkpoint;
-        let scope = scope(was)?;
+        let scope = self.free_scope(was, &mut both).await?;
         let wanted = Wanted::Everything;
         let known = state_at(&mut both.new_keys, &self.stream, was, wanted).await?;
         let frozen_by = both.old.frozen_by().await?;
@@ -200,6 +200,28 @@ impl Options {
             return Err(failed(what));
         }
         Ok(record)
+    }
+
+    /// The stream's scope, unless another stream writes to it in the old primary.
+    async fn free_scope(&self, was: &Checkpoint, both: &mut Both) -> Result<Scope, Fatal> {
+        let scope = scope(was)?;
+        let claim = Claim {
+            stream: &self.stream,
+            primary: both.new_id,
+            scope: &scope,
+        };
+        match Box::pin(check_no_overlap(&mut both.old_keys, &claim)).await {
+            Ok(()) => Ok(scope),
+            Err(ContactError::OtherStream { other, .. }) => {
+                let message = format!(
+                    "stream {other:?} writes to the same keys of the old primary {}, which cannot be a \
+                     standby beside it: begin a new stream into an empty cluster instead",
+                    both.old_id
+                );
+                Err(Fatal::new(Exit::StandbyNotEmpty, message))
+            }
+            Err(error) => Err(Fatal::new(Exit::Failed, error)),
+        }
     }
 
     /// The checkpoint of an old primary that was made a standby already.

@@ -126,7 +126,8 @@ impl Options {
             ..State::default()
         };
         // Those of the standby are its own otherwise.
-        if !users.users.is_empty() || !users.roles.is_empty() {
+        let has_users = !users.users.is_empty() || !users.roles.is_empty();
+        if has_users && !known.checkpoint.scope.mode.is_shared() {
             let ledger = store_of(known.state.auth());
             let ours = &self.standby.user;
             state

@@ -40,6 +40,7 @@ pub enum Watches {
 pub struct Session {
     connection: Connection,
     chroot: Bytes,
+    /// With the chroot.
     pub server: String,
     pub watches: Watches,
     /// The highest zxid in a reply.
@@ -82,7 +83,7 @@ impl Ensemble {
         let mut session = Session {
             connection: self.log_in(server, zxid).await?,
             chroot: self.chroot.clone(),
-            server: server.authority().to_owned(),
+            server: server.authority().to_owned() + &String::from_utf8_lossy(&self.chroot),
             watches: Watches::Recursive,
             zxid: 0,
         };

@@ -17,7 +17,7 @@ pub use relay::Relay;
 pub use servers::{ZooKeeper, jars, java};
 pub use writers::three_writers;
 
-use super::{Cluster, Syncer, SyncerBuilder, Version, eventually};
+use super::{Cluster, Source, Syncer, SyncerBuilder, Version, eventually};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -29,7 +29,9 @@ pub async fn etcd(version: Version) -> Result<Cluster> {
 }
 
 pub fn stream(servers: &str, etcd: &Cluster) -> Result<SyncerBuilder> {
-    let builder = Syncer::builder(etcd, etcd)?.primary_peer_urls(Vec::new());
+    let builder = Syncer::builder(etcd, etcd)?
+        .source(Source::Raft)
+        .primary_peer_urls(Vec::new());
     Ok(builder.env("ETCD_SYNCER_ZOOKEEPER_SERVERS", servers))
 }
 

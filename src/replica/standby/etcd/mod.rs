@@ -156,6 +156,21 @@ impl Standby for Etcd {
         *self.scope = scope.clone();
     }
 
+    async fn reclaim(&mut self) -> Result<Vec<Bytes>, Failure> {
+        let Some(copies) = &self.copies else {
+            return Ok(Vec::new());
+        };
+        self.adoption = Adoption::FromStreams;
+        let mut survey = copies
+            .survey(&self.cluster, self.scope.standby_ranges())
+            .await?;
+        let owned = Box::pin(copies.owned(&self.cluster, &survey.shadowed)).await?;
+        survey
+            .shadowed
+            .retain(|key| owned.get(key).is_none_or(|(_, owner)| owner.is_stream()));
+        Ok([survey.vacated, survey.shadowed].concat())
+    }
+
     fn enough_bytes(&self, _refused: &Transaction) -> usize {
         self.enough_bytes
     }

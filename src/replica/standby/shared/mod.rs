@@ -19,24 +19,15 @@ mod rule;
 
 use bytes::Bytes;
 
-pub use neighbours::{Neighbours, Sample, Survey};
+pub use neighbours::{Counts, Neighbours, Sample, Survey};
 pub use read::{Detail, Pairs, stream_names};
-pub use rule::{Copies, Pair, Standing, Version};
+pub use rule::{Adoption, Copies, Owner, Pair, Standing, Version};
 
 use super::request::Conditional;
 use crate::client::{Cluster, Failure};
 use crate::pipeline::plan::{Nested, Put, Write};
 use crate::pipeline::resolve::Value;
 use rule::is_reserved;
-
-/// The keys that a put takes over, among those without a lease that no stream owns.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Adoption {
-    #[default]
-    Never,
-    SameValue,
-    AnyValue,
-}
 
 impl Copies {
     /// Reads the keys that these writes touch, and returns the operations that obey the rule.
@@ -73,18 +64,17 @@ impl Copies {
         let restored = select(&puts, &pairs, |put, standing| {
             put.value == Value::Kept && standing == Standing::Vacated
         });
-        let contested = select(&puts, &pairs, |_, standing| match adoption {
-            Adoption::Never => false,
-            Adoption::SameValue => standing == Standing::Foreign,
-            Adoption::AnyValue => matches!(standing, Standing::Foreign | Standing::Shadowed),
+        let contested = select(&puts, &pairs, |_, standing| {
+            adoption != Adoption::Never
+                && matches!(standing, Standing::Foreign | Standing::Shadowed)
         });
         pairs.extend(self.pairs(cluster, &restored, Detail::Values).await?);
-        let unclaimed = self.unclaimed(cluster, &contested).await?;
+        let owned = self.owned(cluster, &contested).await?;
         for put in puts {
-            let is_same = |key: &Version| put.value == Value::Given(key.value.clone());
-            let adopted = unclaimed.get(&put.key).filter(|pair| {
-                adoption == Adoption::AnyValue || pair.public.as_ref().is_some_and(is_same)
-            });
+            let adopted = owned
+                .get(&put.key)
+                .filter(|(pair, owner)| adoption.takes(put, pair, owner));
+            let adopted = adopted.map(|(pair, _)| pair);
             let pair = adopted.or(pairs.get(&put.key)).cloned().unwrap_or_default();
             ops.extend(pair.put(put, adopted.is_some()));
         }

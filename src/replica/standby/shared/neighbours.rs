@@ -3,26 +3,29 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
 use futures_util::future::try_join_all;
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
 
-use super::{Copies, Detail, Standing};
+use super::{Copies, Detail, Owner, Standing};
 use crate::client::{Cluster, Failure};
 use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
 
 const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(5);
-const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(300);
+const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(120);
 /// The pause after a survey, as a multiple of its duration.
 const SURVEY_PAUSE_FACTOR: u32 = 100;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// A halted stream collects no more; a survey finds the rest.
 const DELETED_MAX: usize = 200_000;
+/// The owners of about so many shadowed keys are looked up.
+const OWNERS_ASKED: usize = 1_000;
 const NAMES_SHOWN: usize = 3;
 const NAME_CHARS_SHOWN: usize = 100;
 
@@ -84,11 +87,21 @@ impl Copies {
     }
 }
 
+/// The result of a survey, for the status page.
+#[derive(Clone, Debug)]
+pub struct Counts {
+    pub foreign: Sample,
+    pub shadowed: Sample,
+    /// A stream without a process that owns some of the shadowed keys.
+    pub stopped_owner: Option<String>,
+}
+
 /// The findings of [`Self::observe`]. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Neighbours {
-    /// The foreign and the shadowed keys at the last survey.
-    pub counted: watch::Sender<Option<(Sample, Sample)>>,
+    pub counted: watch::Sender<Option<Counts>>,
+    /// Asks for a survey now.
+    pub outdated: Arc<Notify>,
     /// Keys that were deleted, by any writer. The replica takes them and puts its own back.
     pub deleted: watch::Sender<BTreeSet<Bytes>>,
 }
@@ -136,19 +149,45 @@ impl Neighbours {
         let surveys = async {
             loop {
                 let began = Instant::now();
-                let survey = copies.survey(cluster, scope).await?;
-                let [foreign, shadowed] =
-                    [survey.foreign, survey.shadowed].map(|keys| Sample::of(keys.iter()));
-                self.counted.send_replace(Some((foreign, shadowed)));
-                self.deleted.send_modify(|keys| keys.extend(survey.vacated));
+                Box::pin(self.survey(cluster, copies, scope)).await?;
                 let pause = began.elapsed() * SURVEY_PAUSE_FACTOR;
-                sleep(pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX)).await;
+                let pause = pause.clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
+                let _is_early = timeout(pause, self.outdated.notified()).await;
             }
         };
         tokio::select! {
             failed = surveys => failed,
             Err(failure) = try_join_all(watches) => Err(failure),
         }
+    }
+
+    async fn survey(
+        &self,
+        cluster: &Cluster,
+        copies: &Copies,
+        scope: &[KeyRange],
+    ) -> Result<(), Failure> {
+        let Survey {
+            vacated,
+            shadowed,
+            foreign,
+        } = copies.survey(cluster, scope).await?;
+        self.deleted.send_modify(|keys| keys.extend(vacated));
+        let asked: Vec<Bytes> = shadowed
+            .iter()
+            .step_by(shadowed.len() / OWNERS_ASKED + 1)
+            .cloned()
+            .collect();
+        let mut owners = copies.owned(cluster, &asked).await?.into_values();
+        self.counted.send_replace(Some(Counts {
+            foreign: Sample::of(foreign.iter()),
+            shadowed: Sample::of(shadowed.iter()),
+            stopped_owner: owners.find_map(|(_, owner)| match owner {
+                Owner::StoppedStream(name) => Some(name),
+                Owner::Unknown | Owner::Lease | Owner::RunningStream => None,
+            }),
+        }));
+        Ok(())
     }
 
     async fn collect(&self, mut watch: WatchStream) -> Result<Infallible, Failure> {

@@ -7,11 +7,12 @@ use etcd_client::proto::PbTxnOpResponse;
 use etcd_client::{GetOptions, Txn, TxnOp};
 use futures_util::future::try_join_all;
 
-use super::rule::{Copies, Pair, Standing, Version};
+use super::rule::{Copies, Owner, Pair, Standing, Version};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
+use crate::replica::lock::lease_of;
 
 /// Fits etcd's default `--max-txn-ops`. A nested transaction would go through the log.
 const KEYS_AT_ONCE: usize = 64;
@@ -127,29 +128,59 @@ impl Copies {
         Ok((pairs, ends.into_iter().min()))
     }
 
-    /// The pairs of those keys that no lease and no stream will ever delete, with their values.
-    pub async fn unclaimed(&self, cluster: &Cluster, keys: &[Bytes]) -> Result<Pairs, Failure> {
-        let mut pairs = self.pairs(cluster, keys, Detail::Values).await?;
-        pairs.retain(|_, pair| {
-            pair.public
-                .as_ref()
-                .is_some_and(|key| key.lease == LeaseId(0))
+    /// The pairs of those keys that exist, with their values and their owners.
+    pub async fn owned(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<Bytes, (Pair, Owner)>, Failure> {
+        let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
+        let owned = pairs.filter_map(|(key, pair)| {
+            let is_leased = pair.public.as_ref()?.lease != LeaseId(0);
+            Some((
+                key,
+                (
+                    pair,
+                    if is_leased {
+                        Owner::Lease
+                    } else {
+                        Owner::Unknown
+                    },
+                ),
+            ))
         });
-        if pairs.is_empty() {
-            return Ok(pairs);
+        let mut owned: BTreeMap<_, _> = owned.collect();
+        if owned.is_empty() {
+            return Ok(owned);
         }
-        let keys: Vec<Bytes> = pairs.keys().cloned().collect();
-        for stream in stream_names(cluster).await? {
-            for (key, theirs) in Self::of(&stream)
-                .pairs(cluster, &keys, Detail::Revisions)
+        for name in stream_names(cluster).await? {
+            let lock = cluster.look_at_leases(&[lease_of(&name)]).await?;
+            for (key, theirs) in Self::of(&name)
+                .pairs(cluster, keys, Detail::Revisions)
                 .await?
             {
-                if theirs.standing() == Standing::Ours {
-                    pairs.remove(&key);
+                if theirs.standing() == Standing::Ours
+                    && let Some((_, owner)) = owned.get_mut(&key)
+                {
+                    *owner = match lock.iter().any(Option::is_some) {
+                        true => Owner::RunningStream,
+                        false => Owner::StoppedStream(name.clone()),
+                    };
                 }
             }
         }
-        Ok(pairs)
+        Ok(owned)
+    }
+
+    /// Those of the keys that no lease and no stream will ever delete.
+    pub async fn unclaimed(
+        &self,
+        cluster: &Cluster,
+        keys: &[Bytes],
+    ) -> Result<Vec<Bytes>, Failure> {
+        let mut owned = self.owned(cluster, keys).await?;
+        owned.retain(|_, (_, owner)| *owner == Owner::Unknown);
+        Ok(owned.into_keys().collect())
     }
 }
 

@@ -93,6 +93,52 @@ pub enum Standing {
     Foreign,
 }
 
+/// The party that will delete a key one day.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    Unknown,
+    Lease,
+    RunningStream,
+    StoppedStream(String),
+}
+
+impl Owner {
+    #[must_use]
+    pub fn is_stream(&self) -> bool {
+        matches!(self, Self::RunningStream | Self::StoppedStream(_))
+    }
+}
+
+/// The exceptions to the rule: keys of other writers that a put takes over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adoption {
+    Never,
+    /// For a first copy: keys without an owner that have had the right value since this revision.
+    SameValue {
+        before: i64,
+    },
+    /// At an operator's request: keys without an owner, and those of stopped streams.
+    Orphans,
+    /// For a promotion: keys of other streams, which would delete them under our clients.
+    FromStreams,
+}
+
+impl Adoption {
+    pub(super) fn takes(self, put: &Put, pair: &Pair, owner: &Owner) -> bool {
+        match self {
+            Self::Never => false,
+            Self::SameValue { before } => {
+                *owner == Owner::Unknown
+                    && pair.public.as_ref().is_some_and(|key| {
+                        key.modified < before && put.value == Value::Given(key.value.clone())
+                    })
+            }
+            Self::Orphans => matches!(owner, Owner::Unknown | Owner::StoppedStream(_)),
+            Self::FromStreams => owner.is_stream(),
+        }
+    }
+}
+
 impl Pair {
     #[must_use]
     pub fn standing(&self) -> Standing {
@@ -161,6 +207,26 @@ mod tests {
             assert_eq!(condition(pair.put(&put, true)), Some(public));
             assert_eq!(condition(pair.delete(&put.key)), is_ours.then_some(public));
         }
+    }
+
+    #[test]
+    fn a_first_copy_adopts_no_key_that_was_written_after_it_began() {
+        let (value, lease) = (Bytes::from("v"), LeaseId(0));
+        let put = Put {
+            key: "k".into(),
+            value: Value::Given(value.clone()),
+            lease,
+        };
+        let pair = Pair {
+            public: Some(Version {
+                modified: 5,
+                value,
+                lease,
+            }),
+            copy: None,
+        };
+        let takes = |before| Adoption::SameValue { before }.takes(&put, &pair, &Owner::Unknown);
+        assert_eq!([4, 6].map(takes), [false, true]);
     }
 
     #[test]

@@ -36,11 +36,8 @@ async fn follows(release: &str, version: Version) -> Result<()> {
     let (server, mut nodes) = (zookeeper.connect_string(), zookeeper.client().await?);
     let relay = Relay::to(&server).await?;
     let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
-    let status = wait_in_sync(&mut syncer).await?.to_string();
-    ensure!(
-        status.contains("has no node for 1 key (/dubbo)"),
-        "{status}"
-    );
+    wait_reason(&mut syncer, "has no node for any prefix").await?;
+    let status = syncer.status().await?.to_string();
     ensure!(status.contains("one-shot") == (release < "3.6"), "{status}");
     nodes
         .add(&[
@@ -96,7 +93,17 @@ async fn follows(release: &str, version: Version) -> Result<()> {
         checked["nodes"] == tree.len() && checked["keys"] == serde_json::json!({}),
         "{checked}"
     );
-    Ok(())
+
+    // Other prefixes: new ones are copied, and the keys of former ones wait for their return.
+    second.respawn_with(["--zookeeper-prefix=/dubbo-admin"])?;
+    let (admin, later) = (
+        nodes.tree("/dubbo-admin").await?,
+        change(&mut nodes, 6).await?,
+    );
+    wait_in_sync(&mut second).await?;
+    wait_keys(&etcd, &tree.into_iter().chain(admin.clone()).collect()).await?;
+    second.respawn_with(["--zookeeper-prefix=/dubbo,/dubbo-admin"])?;
+    wait_keys(&etcd, &later.into_iter().chain(admin).collect()).await
 }
 
 #[tokio::test]

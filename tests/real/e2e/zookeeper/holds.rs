@@ -1,13 +1,14 @@
 //! A registry that seems to have lost its providers.
 
 use anyhow::{Result, ensure};
+use rustix::process::Signal;
 
 use super::outcome;
 use crate::harness::zookeeper::{
-    Kind, Nodes, Relay, ZooKeeper, create, etcd, provider, stream, wait_in_sync, wait_keys,
-    wait_reason,
+    Kind, Nodes, PATIENCE, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync,
+    wait_keys, wait_reason,
 };
-use crate::harness::{Version, paste};
+use crate::harness::{Terminal, Version, eventually, paste};
 
 async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
     let mut session = zookeeper.client().await?;
@@ -56,7 +57,26 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     )
     .await?;
     let (code, text) = outcome("allow-deletions", &etcd, &[]).await?;
-    ensure!(code == Some(1) && text.contains("--yes"), "{text}");
+    ensure!(
+        code == Some(1) && text.contains("deletion of 108 keys"),
+        "{text}"
+    );
+
+    // A request that waits for ZooKeeper is withdrawn by Ctrl-C.
+    name.lead_to(None);
+    wait_reason(&mut syncer, "cannot connect").await?;
+    let (terminal, client) = (Terminal::new(etcd.binaries()?)?, etcd.client().await?);
+    let allow = reason.split('`').nth(1).unwrap_or_default();
+    let mut waiting = terminal.start(&format!("{allow} --yes"))?;
+    let requests = async || keys(&client, "-etcd-syncer-meta-/test/request/").await;
+    eventually("the request is there", PATIENCE, async || {
+        ensure!(requests().await?.len() == 1);
+        Ok(())
+    })
+    .await?;
+    waiting.signal(Signal::INT)?;
+    ensure!(waiting.wait_exit(PATIENCE).await?.code() == Some(1) && requests().await?.is_empty());
+    name.lead_to(Some(&other.connect_string()));
     wait_keys(&etcd, &tree).await?;
     paste(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
     wait_keys(&etcd, &strangers.tree("/dubbo").await?).await?;

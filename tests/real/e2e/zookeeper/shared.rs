@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp, UserAddOptions};
 
+use super::outcome;
 use crate::harness::zookeeper::{
-    PATIENCE, Tree, etcd, keys, provider, three_writers, wait_in_sync, wait_keys,
+    PATIENCE, Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync,
+    wait_keys, wait_reason,
 };
-use crate::harness::{Version, attach, command, on, report};
+use crate::harness::{Version, attach, command, free_port, on, report};
 
 #[tokio::test]
 async fn two_streams_and_a_person_keep_their_keys() -> Result<()> {
@@ -33,6 +35,10 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
         person.put(key.as_str(), "by hand", None).await?;
         expected.insert(key, "by hand".to_owned());
     }
+    person
+        .user_add("app", "", Some(UserAddOptions::new().with_no_pwd()))
+        .await?;
+    writer.role_add("of-the-primary").await?;
     let mut syncer = attach(&primary, &standby, &["--shared"]).await?;
     for first in (0..2_000).step_by(100) {
         let puts: Vec<_> = (first..first + 100)
@@ -98,6 +104,62 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
             .await?
             .is_empty()
     );
+    ensure!(person.user_list().await?.users() == ["app"]);
     person.lease_revoke(lease).await?;
     wait_keys(&standby, &expected).await
+}
+
+#[tokio::test]
+async fn a_promotion_keeps_keys_that_zookeeper_had_too() -> Result<()> {
+    let (zookeeper, mut primary, standby) = tokio::try_join!(
+        ZooKeeper::start("3.9"),
+        etcd(Version::V3_6),
+        etcd(Version::V3_6)
+    )?;
+    let (mut nodes, mut writer) = (zookeeper.client().await?, primary.client().await?);
+    nodes
+        .add(&["/dubbo", "/dubbo/early", "/dubbo/late", "/dubbo/only"])
+        .await?;
+    let mut from_zookeeper = stream(&zookeeper.connect_string(), &standby)?
+        .stream("zk")
+        .spawn()?;
+    wait_in_sync(&mut from_zookeeper).await?;
+    for key in ["/dubbo", "/dubbo/early", "/dubbo/late"] {
+        writer.put(key, "from etcd", None).await?;
+    }
+    let expected = keys(&writer, "/").await?;
+    let mut from_etcd = attach(&primary, &standby, &["--shared"]).await?;
+    from_etcd
+        .wait_status("all keys are copied", PATIENCE, |status| {
+            status["revision"]["primary"] == 4
+        })
+        .await?;
+    from_etcd.kill()?;
+    primary.kill(0)?;
+    nodes.send([delete("/dubbo/early")]).await?;
+    wait_keys(&standby, &nodes.tree("/dubbo").await?).await?;
+    report("promote", &standby, &["--yes"]).await?;
+    nodes
+        .send([delete("/dubbo/late"), delete("/dubbo/only")])
+        .await?;
+    wait_keys(&standby, &expected).await
+}
+
+#[tokio::test]
+async fn there_is_no_way_back_into_a_cluster_that_another_stream_writes() -> Result<()> {
+    let (old, new) = tokio::try_join!(etcd(Version::V3_6), etcd(Version::V3_6))?;
+    let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?
+        .stream("zk")
+        .spawn()?;
+    wait_reason(&mut other, "cannot connect").await?;
+    let _syncer = attach(&old, &new, &[]).await?;
+    let [from_old, from_new] =
+        [&old, &new].map(|it| format!("--primary-endpoints={}", it.client_endpoints().join(",")));
+    report("switch", &new, &["--yes", &from_old]).await?;
+    let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
+    ensure!(
+        code == Some(14) && text.contains("stream \"zk\" writes"),
+        "{text}"
+    );
+    Ok(())
 }

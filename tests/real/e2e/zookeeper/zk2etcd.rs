@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::outcome;
 use crate::harness::zookeeper::{
-    PATIENCE, ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys,
+    PATIENCE, ZooKeeper, delete, etcd, keys, stream, wait_in_sync, wait_keys, wait_reason,
 };
 use crate::harness::{Syncer, Terminal, Version, eventually, free_port, read_keys, report};
 
@@ -27,6 +27,12 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
     let mut expected = keys(&client, "/").await?;
 
     let servers = format!("--zookeeper-servers={}", zookeeper.connect_string());
+    let preview = report("check", &etcd, &[&servers]).await?;
+    ensure!(
+        preview["keys"]
+            == json!({"shadowed": ["/dubbo/leased", "/dubbo/stale"], "leftover": ["/dubbo/left"]}),
+        "{preview}"
+    );
     let flags = format!(
         "{servers} --etcd-servers={} --redis-server=unused --redis-password=hello:world \
          --enable-event-log --zookeeper-exclude-prefix=/dubbo/config,/roc/test \
@@ -127,5 +133,15 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
         code == Some(1) && text.contains("1 key missing in etcd"),
         "{text}"
     );
-    Ok(())
+
+    // Under another name the stream finds the keys of the stopped one in its way.
+    let mut second = stream(&zookeeper.connect_string(), &etcd)?
+        .stream("second")
+        .spawn()?;
+    wait_reason(&mut second, "stream \"test\" has no process").await?;
+    let flags = flags.replace("--stream=test", "--stream=second");
+    terminal
+        .run(&format!("etcd-syncer check --repair --take {flags}"), "")
+        .await?;
+    wait_in_sync(&mut second).await.map(drop)
 }
