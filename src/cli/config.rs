@@ -37,7 +37,7 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
     } else {
         report::unless_closed(print(&report, &mut io::stdout()))?;
     }
-    checked.map_err(|error| Fatal::new(Exit::Usage, error))?;
+    checked?;
     Ok(Exit::Ok)
 }
 

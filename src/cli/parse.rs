@@ -26,7 +26,6 @@ pub(super) struct Sources {
 
 /// None if only help was asked for.
 pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let arguments = without_empty_options(&command, std::env::args_os());
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         command = help::summarised(command);
@@ -37,13 +36,13 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
         Err(error) if error.use_stderr() => return Err(wrong(&error)),
         Err(help) => return report::unless_closed(help.print()).map(|()| None),
     };
-    config::check_variables(&command, &matches).map_err(usage)?;
+    config::check_variables(&command, &matches)?;
     let mut file = File::default();
     if let Some(path) = matches.get_one::<PathBuf>("config")
         && let Some((verb, given)) = matches.subcommand()
     {
         let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
-        file = File::read(path, &find("run")).map_err(usage)?;
+        file = File::read(path, &find("run"))?;
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
         // Flags and variables were good, so an error now comes from the file.

@@ -21,13 +21,10 @@ pub(super) fn watch(board: Arc<Board>) {
                 tokio::time::sleep(PERIOD).await;
                 let page = Page::of(&board, Instant::now());
                 let shown = page.snapshot.filter(SnapshotPage::is_under_way);
-                match shown {
-                    Some(snapshot) => draw(&mut bar, &snapshot),
-                    None => {
-                        if let Some(bar) = bar.take() {
-                            bar.finish_and_clear();
-                        }
-                    }
+                if let Some(snapshot) = shown {
+                    draw(&mut bar, &snapshot);
+                } else if let Some(bar) = bar.take() {
+                    bar.finish_and_clear();
                 }
             }
         });

@@ -3,10 +3,11 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 
 use super::report;
-use crate::config::{self, LogFormat, StandbyArgs, StreamArgs};
+use crate::config::{LogFormat, StandbyArgs, StreamArgs};
 use crate::etcd::commands::{Commands, Reached};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
@@ -67,7 +68,6 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let from = match args.snapshot {
         Some(file) => ReplayFrom::Snapshot {
             file,
@@ -75,8 +75,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         },
         None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
-    let standby = args.standby.check().map_err(usage)?;
-    let replica = args.stream.check(&standby).map_err(usage)?;
+    let standby = args.standby.check()?;
+    let replica = args.stream.check(&standby)?;
     let commands = Commands::new(&standby.reached, &Reached::default(), &replica.stream, "");
     let options = replay::ReplayOptions {
         from,
@@ -161,13 +161,9 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
         "undetermined  {count} in the log of member {member}, {done}:"
     )?;
     for entry in &tail.listed {
-        let keys: Vec<String> = entry.keys.iter().map(ToString::to_string).collect();
+        let keys = entry.keys.iter().join(", ");
         let (index, term, kind) = (entry.index, entry.term, entry.kind);
-        writeln!(
-            out,
-            "  index {index} term {term} {kind} {}",
-            keys.join(", ")
-        )?;
+        writeln!(out, "  index {index} term {term} {kind} {keys}")?;
     }
     let listed = u64::try_from(tail.listed.len()).unwrap_or(u64::MAX);
     match tail.count.saturating_sub(listed) {

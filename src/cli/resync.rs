@@ -18,8 +18,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let standby = args.standby.check();
-    let standby = standby.map_err(|error| Fatal::new(Exit::Usage, error))?;
+    let standby = args.standby.check()?;
     let resyncing = resync::resync(standby.open(), &args.stream.name);
     let done = super::runtime()?.block_on(aloud("marking the stream", resyncing));
     let before = done.map_err(|error| Fatal::new(exit(&error), error))?;

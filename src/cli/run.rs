@@ -11,9 +11,7 @@ use crate::status::{Board, Events};
 const FILES_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
-    let config = args
-        .check()
-        .map_err(|error| Fatal::new(Exit::Usage, error))?;
+    let config = args.check()?;
     let events = Events::default();
     super::process::start_log(config.log_format, config.log_level, events.clone());
     let runtime = super::runtime()?;

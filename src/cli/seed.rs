@@ -3,10 +3,12 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use itertools::Itertools as _;
+
 use super::replay::cluster;
 use super::report;
 use crate::client::aloud;
-use crate::config::{self, PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
+use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
@@ -54,7 +56,6 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let missing = |what| Fatal::new(Exit::Usage, what);
     let from = match args.from {
         Some(file) => From::Saved {
@@ -62,7 +63,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
             cluster: args.primary_cluster_id.ok_or_else(|| missing(NO_CLUSTER))?,
         },
         None => {
-            let primary = args.primary.check(args.tls.min_version).map_err(usage)?;
+            let primary = args.primary.check(args.tls.min_version)?;
             From::Primary(Box::new(primary.ok_or_else(|| missing(NO_SOURCE))?))
         }
     };
@@ -115,17 +116,12 @@ struct Next<'a> {
 
 impl<'a> Next<'a> {
     fn of(report: &'a Report, source: SourceKind, members: &[(String, String)]) -> Self {
-        let list = members.iter().map(|(name, url)| format!("{name}={url}"));
-        let list = list.collect::<Vec<_>>().join(",");
+        let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
+        let list = list.join(",");
         // No other cluster may have it, least of all the primary.
         let token = format!("seed-{}-{}", report.primary, report.revision);
-        let mut names: Vec<&str> = Vec::new();
-        for (name, _) in members {
-            if !names.contains(&name.as_str()) {
-                names.push(name);
-            }
-        }
-        let restore = names.into_iter().map(|name| {
+        let names = members.iter().map(|(name, _)| name).unique();
+        let restore = names.map(|name| {
             let own = members.iter().filter(|(other, _)| other == name);
             let urls: Vec<&str> = own.map(|(_, url)| url.as_str()).collect();
             command(&[

@@ -63,7 +63,7 @@ impl Screen {
                 let _ = write!(out, "\n{:indent$}", "");
             }
             let mut column = indent;
-            for (position, word) in words(line).into_iter().enumerate() {
+            for (position, word) in words(line).enumerate() {
                 let length = word.chars().count();
                 if position > 0 && column + 1 + length > self.columns.unwrap_or(COLUMNS) {
                     let _ = write!(out, "\n{:indent$}", "");
@@ -80,17 +80,12 @@ impl Screen {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
-    let (mut words, mut began, mut is_command) = (Vec::new(), 0, false);
-    for (at, letter) in line.char_indices() {
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    let mut is_command = false;
+    line.split(move |letter| {
         is_command ^= letter == '`';
-        if letter == ' ' && !is_command {
-            words.push(&line[began..at]);
-            began = at + 1;
-        }
-    }
-    words.push(&line[began..]);
-    words
+        letter == ' ' && !is_command
+    })
 }
 
 #[cfg(test)]

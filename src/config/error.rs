@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope;
 use crate::tls;
 
@@ -75,4 +76,10 @@ pub enum ConfigError {
         /// Where and what.
         why: String,
     },
+}
+
+impl From<ConfigError> for Fatal {
+    fn from(error: ConfigError) -> Self {
+        Self::new(Exit::Usage, error)
+    }
 }

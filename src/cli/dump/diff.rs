@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Stop;
 use super::items::{self, Fields, HIDDEN, Item, Opened, Show};
@@ -54,9 +54,7 @@ fn compare_items(
     for (side, opened) in [first, second].into_iter().enumerate() {
         for item in items::items(&opened.contents) {
             let sides = both.entry((item.kind, item.name.clone())).or_default();
-            if let Some(slot) = sides.get_mut(side) {
-                *slot = Some(item);
-            }
+            sides[side] = Some(item);
         }
     }
     for ((kind, name), sides) in both {
@@ -154,15 +152,13 @@ impl<'a> Side<'a> {
 /// Drops the fields that both have and that do not differ. `differs` tells of those that are not
 /// shown as they are.
 fn keep_differing(a: &mut Fields, b: &mut Fields, differs: impl Fn(&str) -> bool) {
-    let is_equal = |field: &String, x: &Value, y: &Value| x == y && !differs(field);
-    let equal = a
-        .iter()
-        .filter(|(field, x)| b.get(*field).is_some_and(|y| is_equal(field, x, y)));
-    let equal: Vec<String> = equal.map(|(field, _)| field.clone()).collect();
-    for field in equal {
-        a.remove(&field);
-        b.remove(&field);
-    }
+    a.retain(|field, value| {
+        let is_equal = b.get(field) == Some(&*value) && !differs(field);
+        if is_equal {
+            b.remove(field);
+        }
+        !is_equal
+    });
 }
 
 /// Prints differences and counts them.

@@ -81,12 +81,10 @@ pub(super) fn text(bytes: &[u8]) -> String {
 
 /// The fields of a JSON object, without those that are null.
 pub(super) fn fields(value: Value) -> Fields {
-    match value {
-        Value::Object(fields) => fields.into_iter().filter(|(_, v)| !v.is_null()).collect(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
-            Fields::new()
-        }
-    }
+    let Value::Object(fields) = value else {
+        return Fields::new();
+    };
+    fields.into_iter().filter(|(_, v)| !v.is_null()).collect()
 }
 
 impl Item {
@@ -120,13 +118,9 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
     items.extend(contents.cluster.members.iter().map(member));
     let removed = contents.cluster.removed.iter();
     items.extend(removed.map(|id| Item::new("removed", id, Value::Null)));
-    items.extend(
-        contents
-            .auth
-            .users()
-            .iter()
-            .map(|(name, held)| user(name, held)),
-    );
+    for (name, held) in contents.auth.users() {
+        items.push(user(name, held));
+    }
     for (name, role) in contents.auth.roles() {
         let permissions: Vec<Value> = role.permissions().iter().map(permission).collect();
         items.push(Item::new("role", name, json!({"permissions": permissions})));
@@ -151,10 +145,7 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
 
 /// What there is once.
 pub(super) fn state(contents: &Contents) -> Fields {
-    let members = |ids: &[MemberId]| -> Value {
-        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-        ids.into()
-    };
+    let members = |ids: &[MemberId]| Value::from_iter(ids.iter().map(ToString::to_string));
     let conf_state = contents.raft.conf_state.as_ref();
     let compaction = &contents.compaction;
     let downgrade = contents.cluster.downgrade.as_ref();

@@ -152,11 +152,9 @@ impl<'a, W: Write> Lines<'a, W> {
             match (name.as_str(), value) {
                 (_, Value::Null) => {}
                 ("request", Value::Object(request)) => {
-                    words.extend(
-                        request
-                            .iter()
-                            .map(|(name, value)| format!("{name}={value}")),
-                    );
+                    for (name, value) in request {
+                        words.push(format!("{name}={value}"));
+                    }
                 }
                 (name, value) => words.push(format!("| {name}={value}")),
             }
@@ -181,12 +179,11 @@ impl<'a, W: Write> Lines<'a, W> {
             return Ok(());
         }
         for (kind, (count, with_effect)) in &self.totals {
-            let effects = if knows {
-                format!(", {with_effect} with effect")
-            } else {
-                String::new()
-            };
-            writeln!(self.out, "total {kind}: {count}{effects}")?;
+            write!(self.out, "total {kind}: {count}")?;
+            if knows {
+                write!(self.out, ", {with_effect} with effect")?;
+            }
+            writeln!(self.out)?;
         }
         Ok(())
     }

@@ -179,10 +179,7 @@ impl Show {
 
     fn txn(self, txn: &TxnRequest) -> Fields {
         let compares = txn.compare.iter().map(|compare| self.compare(compare));
-        let ops = |ops: &[RequestOp]| -> Value {
-            let shown = ops.iter().map(|op| self.request_op(op));
-            shown.collect()
-        };
+        let ops = |ops: &[RequestOp]| Value::from_iter(ops.iter().map(|op| self.request_op(op)));
         fields(json!({
             "compare": compares.collect::<Vec<_>>(),
             "success": ops(&txn.success),

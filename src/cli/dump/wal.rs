@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::items::{Fields, Opened};
+use super::items::Opened;
 use super::lines::{Lines, Listing};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::version::Version;
@@ -39,7 +39,13 @@ pub(in crate::cli) struct Args {
 pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let wal = wal::locate(&args.dir).and_then(Wal::open);
     let wal = wal.map_err(Stop::input)?;
-    print_summary(summary(&wal), args.listing.json, out)?;
+    if args.listing.json {
+        writeln!(out, "{}", json!({ "wal": Value::from_iter(summary(&wal)) }))?;
+    } else {
+        for (name, value) in summary(&wal) {
+            writeln!(out, "{name:<13} {value}")?;
+        }
+    }
     let release_of = |index| args.etcd_version.or_else(|| wal.release_of(index));
     let mut release = release_of(wal.first());
     let effects = match release {
@@ -160,23 +166,6 @@ fn from_database(
         effects.set_value(key.key, value);
     }
     Ok(effects)
-}
-
-/// Prints what there is to say about the whole log.
-fn print_summary(
-    pairs: Vec<(&'static str, Value)>,
-    as_json: bool,
-    out: &mut impl Write,
-) -> Result<(), Stop> {
-    if as_json {
-        let pairs = pairs.into_iter().map(|(name, v)| (name.to_owned(), v));
-        writeln!(out, "{}", json!({ "wal": pairs.collect::<Fields>() }))?;
-    } else {
-        for (name, value) in pairs {
-            writeln!(out, "{name:<13} {value}")?;
-        }
-    }
-    Ok(())
 }
 
 /// What there is to say about the whole log, in order.

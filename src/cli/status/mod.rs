@@ -61,9 +61,7 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     // The file and the environment of `run` name the standby too, and mean the local process.
     let source = sources.matches.value_source("standby_endpoints");
     let clusters = (source == Some(ValueSource::CommandLine)).then(|| Clusters::of(args));
-    let clusters = clusters
-        .transpose()
-        .map_err(|error| Fatal::new(Exit::Usage, error))?;
+    let clusters = clusters.transpose()?;
     let (runtime, mut out) = (super::runtime()?, io::stdout());
     loop {
         let answer = runtime.block_on(Box::pin(look(args, clusters.as_ref())));
