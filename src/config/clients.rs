@@ -270,11 +270,7 @@ struct Parts {
 impl Parts {
     fn check(self) -> Result<Client, ConfigError> {
         // As for etcdctl, HOST:PORT alone is protected if there are options for that.
-        let scheme = if self.protection.given().is_some() {
-            "https"
-        } else {
-            "http"
-        };
+        let scheme = self.protection.given().map_or("http", |_| "https");
         let complete = |url: String| match url.contains("://") {
             true => url,
             false => format!("{scheme}://{url}"),

@@ -79,10 +79,9 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };
-    let text = value.into_string().map_err(|_| ConfigError::Password {
-        place: variable.to_owned(),
-        why: "it is not UTF-8".to_owned(),
-    })?;
+    let text = value
+        .into_string()
+        .map_err(|_| unusable(variable, "it is not UTF-8"))?;
     if text.is_empty() {
         return Ok(None);
     }
@@ -96,20 +95,13 @@ fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
     if !path.exists()
         && let Err(error) = &read
     {
-        return Err(ConfigError::Password {
-            place: format!("the file of {option}"),
-            why: format!(
-                "{error}; give the path of a file that holds the password, and nothing else"
-            ),
-        });
+        let why =
+            format!("{error}; give the path of a file that holds the password, and nothing else");
+        return Err(unusable(&format!("the file of {option}"), why));
     }
     let place = path.display().to_string();
-    let unreadable = |why: String| ConfigError::Password {
-        place: place.clone(),
-        why,
-    };
-    let bytes = read.map_err(|error| unreadable(error.to_string()))?;
-    let text = encoding::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let bytes = read.map_err(|error| unusable(&place, error))?;
+    let text = encoding::decode(&bytes).map_err(|error| unusable(&place, error))?;
     let has_bom = bytes.starts_with(BOM.as_bytes());
     checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)
 }
@@ -128,8 +120,10 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigErr
             with_bom: has_bom.then(|| Secret::new(format!("{BOM}{text}"))),
         });
     };
-    Err(ConfigError::Password {
-        place: place.to_owned(),
-        why: why.to_owned(),
-    })
+    Err(unusable(place, why))
+}
+
+fn unusable(place: &str, why: impl ToString) -> ConfigError {
+    let (place, why) = (place.to_owned(), why.to_string());
+    ConfigError::Password { place, why }
 }

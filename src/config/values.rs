@@ -26,7 +26,7 @@ pub(super) struct Listen {
 }
 
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
-    given.ok_or_else(|| missing(option))
+    given.ok_or_else(|| ConfigError::Missing(option, variable(option)))
 }
 
 /// None for nothing between two commas, or after the last one.
@@ -40,15 +40,7 @@ pub(super) fn required_list(
     given: Vec<Urls>,
 ) -> Result<Vec<String>, ConfigError> {
     let given: Vec<String> = given.into_iter().flatten().collect();
-    if given.is_empty() {
-        Err(missing(option))
-    } else {
-        Ok(given)
-    }
-}
-
-fn missing(option: &'static str) -> ConfigError {
-    ConfigError::Missing(option, variable(option))
+    required(option, (!given.is_empty()).then_some(given))
 }
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
