@@ -223,10 +223,7 @@ impl Reconciler {
                 }
                 Err(failure) => {
                     self.is_lost |= matches!(failure, Failure::Unknown(_) | Failure::NoSpace(_));
-                    let is_worse = worst
-                        .as_ref()
-                        .is_none_or(|_| matches!(failure, Failure::Refused(_)));
-                    if is_worse {
+                    if worst.is_none() || matches!(failure, Failure::Refused(_)) {
                         worst = Some(failure);
                     }
                 }
@@ -262,15 +259,10 @@ impl Reconciler {
                 tracing::warn!(%user, reason = %why, "the standby does not take this user's password");
             }
         }
-        for (role, permission) in &shortfall.permissions {
-            if !old
-                .permissions
-                .contains(&(role.clone(), permission.clone()))
-            {
-                let (key, range_end) = (
-                    permission.key.escape_ascii(),
-                    permission.range_end.escape_ascii(),
-                );
+        for refused @ (role, permission) in &shortfall.permissions {
+            if !old.permissions.contains(refused) {
+                let key = permission.key.escape_ascii();
+                let range_end = permission.range_end.escape_ascii();
                 tracing::warn!(%role, %key, %range_end, "the standby would refuse this permission");
             }
         }
@@ -281,11 +273,8 @@ impl Reconciler {
                  replicated; choose another --standby-user if it matters"
             );
         }
-        match shortfall.enable {
-            Some(why) if shortfall.enable != old.enable => {
-                tracing::warn!(reason = %why, "auth is enabled on the primary and not yet on the standby");
-            }
-            Some(_) | None => {}
+        if let Some(why) = shortfall.enable.filter(|why| Some(*why) != old.enable) {
+            tracing::warn!(reason = %why, "auth is enabled on the primary and not yet on the standby");
         }
         self.view.send_replace(Some(AuthView {
             enabled: store.enabled,

@@ -273,10 +273,7 @@ impl<S: Standby + Leases> Replica<S> {
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
         let scope = &self.options.scope;
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);
-        let later = differing
-            .get(MENDED_MAX)
-            .map(|difference| difference.name.clone());
-        let Some(later) = later else {
+        let Some(later) = differing.get(MENDED_MAX).map(|it| it.name.clone()) else {
             self.checks.found.keys += names.len();
             if let Some(rest) = rest {
                 self.checks.rest.push(rest);
@@ -286,10 +283,7 @@ impl<S: Standby + Leases> Replica<S> {
         };
         differing.truncate(MENDED_MAX);
         self.checks.found.keys += names.iter().filter(|name| **name < later).count();
-        let rest = match range.end() {
-            Some(end) => KeyRange::between(later, end.clone()),
-            None => Some(KeyRange::from(later)),
-        };
+        let rest = range.intersection(&KeyRange::from(later));
         self.checks.rest.extend(rest);
         Ok(differing)
     }

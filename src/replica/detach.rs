@@ -30,11 +30,8 @@ impl<S: Standby + Leases> Replica<S> {
         let scope = std::sync::Arc::clone(&self.options.scope);
         for range in scope.standby_ranges() {
             let mut pages = Pages::new(range.clone());
-            loop {
+            while !pages.is_over() {
                 let page = self.writer.page(&mut pages).await?;
-                if page.is_empty() {
-                    break;
-                }
                 let leased = page.into_iter().filter(|found| {
                     missing.remove(&found.key);
                     found.lease != LeaseId(0)

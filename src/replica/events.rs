@@ -17,9 +17,5 @@ pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
 
 /// False for a write to our own keys, which no client watches.
 pub(super) fn is_seen(write: &Write) -> bool {
-    let key = match write {
-        Write::Put(put) => &put.key,
-        Write::Delete(range) => range.start(),
-    };
-    !key.starts_with(reserved::PREFIX.as_bytes())
+    !write.first_key().starts_with(reserved::PREFIX.as_bytes())
 }

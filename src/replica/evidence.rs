@@ -17,16 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 impl<S> Replica<S> {
     pub(super) async fn ask_primary(&mut self, members: Option<&Members>, write: Change) {
+        let (primary, state) = (self.checkpoint.primary, self.pipeline.state());
         let evidence = match members {
-            Some(members) => {
-                find(
-                    members,
-                    self.checkpoint.primary,
-                    self.pipeline.state(),
-                    write,
-                )
-                .await
-            }
+            Some(members) => find(members, primary, state, write).await,
             None => Err("it is asked only by a syncer that has --primary-endpoints".to_owned()),
         };
         self.pipeline.resolver.answer(evidence);

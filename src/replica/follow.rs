@@ -234,17 +234,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Ok(());
         }
         self.pipeline.write_all();
-        match self.pipeline.poll()? {
-            Polled::Batch(batch) if !batch.change().has_users() => {
-                self.write(vec![*batch], stop).await
-            }
-            // Users would have to come first: that is for the next process.
-            Polled::Batch(_)
-            | Polled::Read(_)
-            | Polled::Ask(_)
-            | Polled::Hold(_)
-            | Polled::Idle => Ok(()),
+        // A batch with users is left to the next process: they would have to come first.
+        if let Polled::Batch(batch) = self.pipeline.poll()?
+            && !batch.change().has_users()
+        {
+            self.write(vec![*batch], stop).await?;
         }
+        Ok(())
     }
 
     /// Reads values that an entry asks for.
@@ -341,19 +337,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             written = self.commit(batches) => written,
             () = out_of_patience(stop) => return Err(End::StoppedInFlight),
         };
-        written.map_err(|error| self.end_of(error))
-    }
-
-    fn end_of(&self, error: CommitError) -> End {
-        match error {
-            CommitError::TooLarge(failure) => End::TooLarge {
-                index: self.checkpoint.index.next(),
-                failure,
-            },
-            error @ (CommitError::Standby(_)
-            | CommitError::Ledger(_)
-            | CommitError::Unfinished(_)) => error.into(),
+        if let Err(CommitError::TooLarge(failure)) = written {
+            let index = self.checkpoint.index.next();
+            return Err(End::TooLarge { index, failure });
         }
+        Ok(written?)
     }
 
     /// Another process may have moved the checkpoint while there was nothing to write.

@@ -23,11 +23,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             .last()
             .map(|update| update.position.index)
             .unwrap_or_default();
-        if self.shown.covered.send_if_modified(|known| {
-            let is_news = *known != covered;
-            *known = covered;
-            is_news
-        }) {
+        if show_news(&self.shown.covered, covered) {
             self.shown.history.send_modify(|history| {
                 for update in open {
                     history.push(update.position.index, update.position.revision);
@@ -58,10 +54,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Tells which members are to be asked what they run.
     pub(super) fn show_unknown(&self) {
         let unknown = self.pipeline.resolver.unknown_members();
-        self.shown.unknown.send_if_modified(|known| {
-            let is_news = *known != unknown;
-            *known = unknown;
-            is_news
-        });
+        show_news(&self.shown.unknown, unknown);
     }
+}
+
+/// Wakes the receivers only if the value is another one, and returns whether it is.
+fn show_news<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
+    shown.send_if_modified(|known| std::mem::replace(known, value) != *known)
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::standby::{Failure, Leases};
@@ -43,15 +44,9 @@ impl Renewed {
 impl Book {
     /// Those of which a third of the time has passed, as for a client, the first to end first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
-        let due = self.0.iter().filter(|(_, renewed)| {
-            let due_at = renewed.due_at();
-            due_at.is_none_or(|due_at| due_at <= now)
-        });
-        let mut due: Vec<_> = due
-            .map(|(id, renewed)| (renewed.due_at(), renewed.ttl, *id))
-            .collect();
-        due.sort_unstable();
-        due.into_iter().map(|(_, _, id)| id).collect()
+        let all = self.0.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
+        let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
+        due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
 
     fn note(&mut self, lease: LeaseId, ttl: i64, at: Option<Instant>) {

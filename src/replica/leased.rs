@@ -57,21 +57,19 @@ impl Attaching {
 
 /// Parts that fit into one request each.
 fn parts(keys: Vec<(Bytes, LeaseId)>) -> Vec<Vec<(Bytes, LeaseId)>> {
-    let mut parts = vec![Vec::new()];
+    let mut parts: Vec<Vec<_>> = Vec::new();
     let mut bytes = 0;
     for (key, lease) in keys {
         bytes += PUT_BYTES + key.len();
-        let is_full = parts
-            .last()
-            .is_some_and(|part: &Vec<_>| part.len() >= KEYS_MAX);
-        if is_full || bytes > KEYS_BYTES_MAX {
-            parts.push(Vec::new());
-            bytes = PUT_BYTES + key.len();
-        }
-        if let Some(part) = parts.last_mut() {
-            part.push((key, lease));
+        match parts.last_mut() {
+            Some(part) if part.len() < KEYS_MAX && bytes <= KEYS_BYTES_MAX => {
+                part.push((key, lease))
+            }
+            _ => {
+                bytes = PUT_BYTES + key.len();
+                parts.push(vec![(key, lease)]);
+            }
         }
     }
-    parts.retain(|part| !part.is_empty());
     parts
 }

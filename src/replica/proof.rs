@@ -6,7 +6,6 @@
 //! second; where nothing was committed meanwhile, both are one number.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use crate::client::Reading;
@@ -83,29 +82,17 @@ enum Word {
 }
 
 /// The standby is not what the primary is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the standby differs from the primary: at index {index} member {member} has revision \
+     {theirs}, and the replicated entries made {ours}; run `etcd-syncer resync`, then start \
+     this process again"
+)]
 pub struct Difference {
     member: MemberId,
     index: RaftIndex,
     theirs: Revision,
     ours: Revision,
-}
-
-impl fmt::Display for Difference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            member,
-            index,
-            theirs,
-            ours,
-        } = self;
-        write!(
-            f,
-            "the standby differs from the primary: at index {index} member {member} has revision \
-             {theirs}, and the replicated entries made {ours}; run `etcd-syncer resync`, then start \
-             this process again"
-        )
-    }
 }
 
 /// A member had the revision that the replicated entries made.

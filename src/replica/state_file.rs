@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
+use itertools::Itertools as _;
 use serde_json::json;
 
 use crate::exit::{Exit, Fatal};
@@ -65,12 +66,5 @@ fn lines(out: &mut impl Write, state: &PrimaryState) -> std::io::Result<()> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes
-        .iter()
-        .fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+    format!("{:02x}", bytes.iter().format(""))
 }

@@ -119,18 +119,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Ok(());
         };
         let asked = tokio::time::timeout(PATIENCE, primary.granted_ttl(lease)).await;
-        let answer = asked.map_err(drop).and_then(|answer| answer.map_err(drop));
-        let wait = match answer {
-            Ok(_) => {
-                self.doubts.backoff.reset();
-                FIRST_WAIT
-            }
-            Err(()) => self.doubts.backoff.next_wait(),
-        };
-        self.doubts.due = Some(Instant::now() + wait);
-        let Ok(granted) = answer else {
+        let Ok(Ok(granted)) = asked else {
+            self.doubts.due = Some(Instant::now() + self.doubts.backoff.next_wait());
             return Ok(());
         };
+        self.doubts.backoff.reset();
+        self.doubts.due = Some(Instant::now() + FIRST_WAIT);
         let state = self.pipeline.state_mut();
         let ttls = match self.doubts.take(granted) {
             Told::Nothing | Told::Right => return Ok(()),

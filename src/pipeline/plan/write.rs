@@ -22,6 +22,15 @@ pub struct Put {
 }
 
 impl Write {
+    /// The key of a put, or the first key of a deleted range.
+    #[must_use]
+    pub fn first_key(&self) -> &Bytes {
+        match self {
+            Self::Put(put) => &put.key,
+            Self::Delete(range) => range.start(),
+        }
+    }
+
     /// A put without a lease.
     #[must_use]
     pub fn put(key: Bytes, value: Bytes) -> Self {

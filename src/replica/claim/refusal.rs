@@ -175,17 +175,10 @@ fn last_wrote(time: u64) -> String {
 }
 
 pub(in crate::replica) fn failed(failure: Failure) -> ContactError {
-    match failure {
-        Failure::Refused(_) => ContactError::Refused(failure),
-        Failure::NotApplied(_)
-        | Failure::Unknown(_)
-        | Failure::NoSpace(_)
-        | Failure::TooLarge(_)
-        | Failure::TooManyOps(_)
-        | Failure::Diverged(_)
-        | Failure::LeaseNotFound(_)
-        | Failure::Already(_) => ContactError::Unreachable(failure),
+    if let Failure::Refused(_) = failure {
+        return ContactError::Refused(failure);
     }
+    ContactError::Unreachable(failure)
 }
 
 /// No key of a stream is in the range that is ours.

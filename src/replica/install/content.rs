@@ -25,12 +25,8 @@ pub(in crate::replica) async fn content_of<S: Standby>(
     let mut state = PrimaryState::new(settings, nowhere);
     for range in scope.standby_ranges() {
         let mut pages = Pages::new(range.clone());
-        loop {
-            let page = writer.page(&mut pages).await?;
-            if page.is_empty() {
-                break;
-            }
-            for found in page {
+        while !pages.is_over() {
+            for found in writer.page(&mut pages).await? {
                 if let Some(key) = scope.to_primary(&found.key) {
                     let meta = KeyMeta {
                         created: Revision(0),

@@ -53,11 +53,7 @@ impl Progress {
         if done == 0 {
             return None;
         }
-        let each = now.saturating_duration_since(since).as_secs_f64() / as_f64(done);
-        Duration::try_from_secs_f64(each * as_f64(rest)).ok()
+        let each = now.saturating_duration_since(since).as_secs_f64() / done as f64;
+        Duration::try_from_secs_f64(each * rest as f64).ok()
     }
-}
-
-fn as_f64(count: usize) -> f64 {
-    u32::try_from(count).map_or(f64::MAX, f64::from)
 }

@@ -99,14 +99,8 @@ fn conditional(nested: &Nested<Conditional>) -> RequestOp {
             let Some(modified) = modified else {
                 return op;
             };
-            let key = match write {
-                Write::Put(put) => &put.key,
-                Write::Delete(range) => range.start(),
-            };
-            (
-                vec![equal(key, TargetUnion::ModRevision(*modified))],
-                vec![op],
-            )
+            let unchanged = equal(write.first_key(), TargetUnion::ModRevision(*modified));
+            (vec![unchanged], vec![op])
         }
     };
     of(Request::RequestTxn(TxnRequest {

@@ -36,7 +36,8 @@ impl Auth for Etcd {
             name: "-".to_owned(),
             ..etcdpb::AuthenticateRequest::default()
         };
-        let asked: Result<etcdpb::AuthenticateResponse, _> = self.send(AUTHENTICATE, nobody).await;
+        let asked: Result<etcdpb::AuthenticateResponse, _> =
+            self.cluster.send(AUTHENTICATE, &nobody).await;
         match asked {
             Ok(_) => Ok(true),
             Err(Failure::Refused(what)) if what.contains("authentication is not enabled") => {
@@ -52,8 +53,8 @@ impl Auth for Etcd {
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
-        let list: etcdpb::AuthUserListResponse =
-            self.send(USER_LIST, etcdpb::AuthUserListRequest {}).await?;
+        let request = etcdpb::AuthUserListRequest {};
+        let list: etcdpb::AuthUserListResponse = self.cluster.send(USER_LIST, &request).await?;
         Ok(list.users)
     }
 
@@ -67,8 +68,8 @@ impl Auth for Etcd {
     }
 
     async fn roles(&mut self) -> Result<Vec<String>, Failure> {
-        let list: etcdpb::AuthRoleListResponse =
-            self.send(ROLE_LIST, etcdpb::AuthRoleListRequest {}).await?;
+        let request = etcdpb::AuthRoleListRequest {};
+        let list: etcdpb::AuthRoleListResponse = self.cluster.send(ROLE_LIST, &request).await?;
         Ok(list.roles)
     }
 
@@ -180,14 +181,6 @@ fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> 
 }
 
 impl Etcd {
-    async fn send<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Failure>
-    where
-        Q: Message + Clone + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
-    {
-        self.cluster.send(path, &request).await
-    }
-
     /// Asks several at a time; none for a user or a role that is not there.
     async fn send_all<Q, A>(
         &mut self,
@@ -207,11 +200,14 @@ impl Etcd {
         for (request, answer) in requests.into_iter().zip(answers) {
             let answer = match answer {
                 Err(Failure::NotApplied(_)) if self.cluster.session().is_somebody() => {
-                    self.send(path, request).await
+                    self.cluster.send(path, &request).await
                 }
                 answer => answer,
             };
-            found.push(unless_gone(answer)?);
+            found.push(match answer {
+                Err(Failure::Refused(what)) if what.contains("name not found") => None,
+                answer => Some(answer?),
+            });
         }
         Ok(found)
     }
@@ -283,7 +279,11 @@ impl Etcd {
                 key,
                 range_end,
             } => {
-                let request = revoke(role, key, range_end);
+                let request = etcdpb::AuthRoleRevokePermissionRequest {
+                    role: role.clone(),
+                    key: key.clone(),
+                    range_end: range_end.clone(),
+                };
                 self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
             }
         };
@@ -360,15 +360,6 @@ impl Etcd {
     }
 }
 
-/// None instead of the failure that says that a user or a role is not there.
-fn unless_gone<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
-    match answer {
-        Ok(found) => Ok(Some(found)),
-        Err(Failure::Refused(what)) if what.contains("name not found") => Ok(None),
-        Err(other) => Err(other),
-    }
-}
-
 fn grant(role: &str, permission: &Permission) -> etcdpb::AuthRoleGrantPermissionRequest {
     etcdpb::AuthRoleGrantPermissionRequest {
         name: role.to_owned(),
@@ -377,14 +368,6 @@ fn grant(role: &str, permission: &Permission) -> etcdpb::AuthRoleGrantPermission
             key: permission.key.clone(),
             range_end: permission.range_end.clone(),
         }),
-    }
-}
-
-fn revoke(role: &str, key: &Bytes, range_end: &Bytes) -> etcdpb::AuthRoleRevokePermissionRequest {
-    etcdpb::AuthRoleRevokePermissionRequest {
-        role: role.to_owned(),
-        key: key.clone(),
-        range_end: range_end.clone(),
     }
 }
 
