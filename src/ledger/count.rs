@@ -63,7 +63,7 @@ impl Counts {
             let content = match wire {
                 Wire::Delimited(content) => content,
                 Wire::Varint(_) | Wire::Fixed => {
-                    self.numbers(1)?;
+                    take(&mut self.0.numbers, 1)?;
                     continue;
                 }
             };
@@ -71,24 +71,17 @@ impl Counts {
             match kind.map(|(_, kind)| *kind) {
                 Some(Kind::Packed) => {
                     // The last byte of each has no mark that more follow.
-                    self.numbers(content.iter().filter(|byte| **byte < 0x80).count())?;
+                    let count = content.iter().filter(|byte| **byte < 0x80).count();
+                    take(&mut self.0.numbers, count)?;
                 }
                 Some(Kind::Message(inner)) => {
-                    self.element()?;
+                    take(&mut self.0.elements, 1)?;
                     self.add(content, inner)?;
                 }
-                None => self.element()?,
+                None => take(&mut self.0.elements, 1)?,
             }
         }
         Ok(())
-    }
-
-    fn element(&mut self) -> Result<(), RecordError> {
-        take(&mut self.0.elements, 1)
-    }
-
-    fn numbers(&mut self, count: usize) -> Result<(), RecordError> {
-        take(&mut self.0.numbers, count)
     }
 }
 

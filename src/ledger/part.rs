@@ -13,8 +13,8 @@ use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::ledgerpb;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
-    AlarmParts, Alarms, AuthChange, Change, DigestKey, FormerParts, Login, Password, Permission,
-    Role, User,
+    Alarms, AuthChange, Change, DigestKey, Former, FormerParts, Layers, Login, Password,
+    Permission, Role, User,
 };
 
 pub(super) fn encode(
@@ -123,20 +123,24 @@ fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
 fn former_out(former: &FormerParts) -> Vec<ledgerpb::Former> {
     let users = former.users.iter();
     users
-        .map(|(name, (is_behind, is_visible))| ledgerpb::Former {
+        .map(|(name, former)| ledgerpb::Former {
             name: name.clone(),
-            is_behind: *is_behind,
-            is_visible: *is_visible,
+            is_behind: former.is_behind,
+            is_visible: former.is_visible,
         })
         .collect()
 }
 
 fn former_in(former: Vec<ledgerpb::Former>, first: String) -> FormerParts {
-    let users = former.into_iter();
+    let users = former.into_iter().map(|one| {
+        let former = Former {
+            is_behind: one.is_behind,
+            is_visible: one.is_visible,
+        };
+        (one.name, former)
+    });
     FormerParts {
-        users: users
-            .map(|one| (one.name, (one.is_behind, one.is_visible)))
-            .collect(),
+        users: users.collect(),
         // No user has an empty name.
         first: Some(first).filter(|first| !first.is_empty()),
     }
@@ -192,14 +196,7 @@ fn auth_in(auth: ledgerpb::Auth) -> Result<AuthChange, RecordError> {
     let mut users = BTreeMap::new();
     for user in auth.users {
         let name = user.name.clone();
-        users.insert(
-            name,
-            if user.gone {
-                None
-            } else {
-                Some(user_in(user)?)
-            },
-        );
+        users.insert(name, (!user.gone).then(|| user_in(user)).transpose()?);
     }
     let roles = auth.roles.into_iter();
     Ok(AuthChange {
@@ -247,17 +244,15 @@ fn role_in(permissions: Vec<ledgerpb::Permission>, unordered: Vec<bytes::Bytes>)
 }
 
 fn alarms_out(alarms: &Alarms) -> ledgerpb::Alarms {
-    let parts = alarms.parts();
-    let raised = parts.raised.into_iter();
+    let raised = alarms.raised().map(|(member, kind)| ledgerpb::Alarm {
+        member: member.0,
+        kind,
+    });
+    let flags = |layers: Layers| vec![layers.auth, layers.capped, layers.corrupt];
     ledgerpb::Alarms {
-        raised: raised
-            .map(|(member, kind)| ledgerpb::Alarm {
-                member: member.0,
-                kind,
-            })
-            .collect(),
-        online: parts.online.map(Vec::from).unwrap_or_default(),
-        restarts_seen: parts.restarts_seen,
+        raised: raised.collect(),
+        online: alarms.online.map(flags).unwrap_or_default(),
+        restarts_seen: alarms.restarts_seen,
     }
 }
 
@@ -265,14 +260,16 @@ fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, RecordError> {
     let raised = alarms.raised.into_iter();
     let online = match alarms.online.as_slice() {
         [] => None,
-        flags => {
-            let flags = flags.try_into();
-            Some(flags.map_err(|_| RecordError::Malformed("another number of layers"))?)
-        }
+        &[auth, capped, corrupt] => Some(Layers {
+            auth,
+            capped,
+            corrupt,
+        }),
+        _ => return Err(RecordError::Malformed("another number of layers")),
     };
-    Ok(Alarms::of_parts(AlarmParts {
+    Ok(Alarms {
         raised: raised.map(|one| (MemberId(one.member), one.kind)).collect(),
         online,
         restarts_seen: alarms.restarts_seen,
-    }))
+    })
 }

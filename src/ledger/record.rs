@@ -52,12 +52,9 @@ pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
         Some(packed) => (1, packed.as_slice()),
         None => (0, body),
     };
-    let (kind, generation, number) = numbers(kind);
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     let mut record = Vec::with_capacity(HEADER_BYTES + content.len());
-    record.extend([FORMAT, kind, packing, 0]);
-    record.extend(generation.to_le_bytes());
-    record.extend(number.to_le_bytes());
+    record.extend(label(kind, packing));
     record.extend(length.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&record), content);
     record.extend(crc.to_le_bytes());
@@ -82,17 +79,9 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     if *format != FORMAT {
         return Err(RecordError::Format(*format));
     }
-    let (number, generation, index) = numbers(kind);
-    let mut expected = vec![FORMAT, number, *packing, 0];
-    expected.extend(generation.to_le_bytes());
-    expected.extend(index.to_le_bytes());
-    if described.get(..20) != Some(expected.as_slice()) {
-        return Err(RecordError::Misplaced);
-    }
-    let length = described.get(20..).and_then(|bytes| bytes.try_into().ok());
-    let length = length.map_or(usize::MAX, |bytes| {
-        usize::try_from(u32::from_le_bytes(bytes)).unwrap_or(usize::MAX)
-    });
+    let length = described.strip_prefix(label(kind, *packing).as_slice());
+    let length = length.ok_or(RecordError::Misplaced)?.try_into();
+    let length = length.map_or(usize::MAX, |bytes| u32::from_le_bytes(bytes) as usize);
     if length > BODY_BYTES_MAX {
         return Err(RecordError::Malformed("too long"));
     }
@@ -109,9 +98,12 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     }
 }
 
-fn numbers(kind: Kind) -> (u8, u64, u64) {
-    match kind {
+/// The header up to the length.
+fn label(kind: Kind, packing: u8) -> Vec<u8> {
+    let (kind, generation, number) = match kind {
         Kind::Chunk { generation, number } => (1, generation, number),
         Kind::Journal { number } => (2, 0, number),
-    }
+    };
+    let start: &[u8] = &[FORMAT, kind, packing, 0];
+    [start, &generation.to_le_bytes(), &number.to_le_bytes()].concat()
 }

@@ -198,7 +198,7 @@ impl Ledger {
         let not_carried = (!self.is_told).then_some(&self.not_carried);
         let body = part::encode(change, not_carried, digest_key);
         let journal = record::seal(Kind::Journal { number }, &body);
-        record.journal_bytes += bytes_of(&journal);
+        record.journal_bytes += journal.len() as u64;
         record.place.next_journal += 1;
         let key = reserved::ledger_journal(&self.stream, number);
         record.puts.push((key, journal));
@@ -305,8 +305,4 @@ impl Ledger {
             from = to;
         }
     }
-}
-
-fn bytes_of(record: &Bytes) -> u64 {
-    u64::try_from(record.len()).unwrap_or(u64::MAX)
 }

@@ -11,7 +11,7 @@ use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Place;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    AlarmParts, Alarms, AuthChange, Change, DigestKey, FormerParts, KeyMeta, Login, Password,
+    Alarms, AuthChange, Change, DigestKey, Former, FormerParts, KeyMeta, Layers, Login, Password,
     Permission, Position, PrimaryState, Role, Rules, Settings, User, Version,
 };
 use crate::pipeline::scope::Scope;
@@ -120,6 +120,10 @@ impl World {
                     }],
                     BTreeSet::from([name(*user)]),
                 );
+                let former = Former {
+                    is_behind: true,
+                    is_visible: user % 2 == 0,
+                };
                 delta.auth = Some(AuthChange {
                     toggles: false,
                     enabled: user % 2 == 0,
@@ -127,17 +131,21 @@ impl World {
                     users: BTreeMap::from([(format!("u{user}"), user_now)]),
                     roles: BTreeMap::from([(format!("r{user}"), password.map(|_| role))]),
                     former: FormerParts {
-                        users: BTreeMap::from([(format!("f{user}"), (true, user % 2 == 0))]),
+                        users: BTreeMap::from([(format!("f{user}"), former)]),
                         first: (user % 3 > 0).then(|| format!("f{user}")),
                     },
                 });
             }
             Step::Alarm(raised) => {
-                delta.alarms = Some(Alarms::of_parts(AlarmParts {
+                delta.alarms = Some(Alarms {
                     raised: BTreeSet::from_iter(raised.then_some((MemberId(9), 1))),
-                    online: raised.then_some([true, false, true]),
+                    online: raised.then_some(Layers {
+                        auth: true,
+                        capped: false,
+                        corrupt: true,
+                    }),
                     restarts_seen: *raised,
-                }));
+                });
             }
         }
         Some(delta)

@@ -773,7 +773,7 @@ fn what_releases_apply_differently_counts_as_the_one_did_that_ran() {
         );
         pipeline
     };
-    let raised = |pipeline: &Pipeline| pipeline.state().alarms().parts().raised.len();
+    let raised = |pipeline: &Pipeline| pipeline.state().alarms().raised.len();
 
     let mut before = upgraded([no_type(), start(), put("a", "1"), put("b", "1")]);
     assert_eq!(next(&mut before), Some((4, None)));

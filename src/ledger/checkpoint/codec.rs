@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 
-use super::{Basis, Checkpoint, Deletion, Holder, Merged, Phase, Place, Promotion, Source};
+use super::{Basis, Checkpoint, Deletion, Merged, Phase, Place, Promotion, Source};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -136,7 +136,7 @@ impl Checkpoint {
                     vec![lowest.to_string(), highest.to_string()]
                 }),
             frozen_by: self.frozen.unwrap_or_default().0,
-            holder: self.holder.as_ref().map(Holder::encode),
+            holder: self.holder.clone(),
             aligned: u32::from(self.aligned),
             fingerprint: self.fingerprint.map(|Fingerprint(number)| number),
             held_before: self.held_before.0,
@@ -195,7 +195,7 @@ impl Checkpoint {
             time: record.time,
             releases: decode_releases(&record.releases)?,
             frozen: Some(MemberId(record.frozen_by)).filter(|member| member.0 != 0),
-            holder: record.holder.map(Holder::decode),
+            holder: record.holder,
             aligned: record.aligned != 0,
             fingerprint: record.fingerprint.map(Fingerprint),
             held_before: RaftIndex(record.held_before),
@@ -216,15 +216,15 @@ fn decode_merged(record: &checkpointpb::Checkpoint) -> Option<Merged> {
 }
 
 fn decode_releases(releases: &[String]) -> Result<Option<Span>, CheckpointError> {
-    let [lowest, highest] = releases else {
-        return releases
-            .is_empty()
-            .then_some(None)
-            .ok_or(CheckpointError::Unknown);
-    };
     let release = |text: &str| Version::parse(text).ok_or(CheckpointError::Unknown);
-    let (lowest, highest) = (release(lowest)?, release(highest)?);
-    Ok(Some(Span { lowest, highest }))
+    match releases {
+        [] => Ok(None),
+        [lowest, highest] => {
+            let (lowest, highest) = (release(lowest)?, release(highest)?);
+            Ok(Some(Span { lowest, highest }))
+        }
+        _ => Err(CheckpointError::Unknown),
+    }
 }
 
 /// Of a record without one.

@@ -1,6 +1,7 @@
 //! The checkpoint as it is stored.
 
 use super::*;
+use crate::ledger::checkpoint::Holder;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {

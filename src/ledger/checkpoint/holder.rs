@@ -3,40 +3,7 @@
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::etcd::pb::checkpointpb;
-
-/// A replica that has the lock, or had it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
-    /// The same for every process with this data directory.
-    pub replica: u64,
-    /// Its advertised peer URL.
-    pub url: String,
-    /// When it took the lock, in seconds since 1970.
-    pub since: u64,
-    /// The advertised peer URLs of the other replicas.
-    pub others: Vec<String>,
-}
-
-impl Holder {
-    pub(super) fn encode(&self) -> checkpointpb::Holder {
-        checkpointpb::Holder {
-            replica: self.replica,
-            url: self.url.clone(),
-            since: self.since,
-            others: self.others.clone(),
-        }
-    }
-
-    pub(super) fn decode(holder: checkpointpb::Holder) -> Self {
-        Self {
-            replica: holder.replica,
-            url: holder.url,
-            since: holder.since,
-            others: holder.others,
-        }
-    }
-}
+pub use crate::etcd::pb::checkpointpb::Holder;
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

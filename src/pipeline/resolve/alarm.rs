@@ -31,33 +31,21 @@ pub(super) enum AlarmChange {
 
 /// The layers that a member puts before the keyspace. The one for the quota changes no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Layers {
+pub struct Layers {
     /// Permissions are checked.
-    pub(super) auth: bool,
+    pub auth: bool,
     /// Nothing that takes space is let through.
-    pub(super) capped: bool,
+    pub capped: bool,
     /// Nothing that touches the keyspace or leases is let through.
-    pub(super) corrupt: bool,
+    pub corrupt: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarms {
-    raised: BTreeSet<(MemberId, i32)>,
+    pub raised: BTreeSet<(MemberId, i32)>,
     /// The layers of a member up to 3.5 that was up at the last change of them and since; None if
     /// that change is not known.
-    online: Option<Layers>,
-    /// Since that change a member was seen to start.
-    restarts_seen: bool,
-}
-
-/// [`Alarms`] in parts, for a record of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AlarmParts {
-    /// The raised alarms: the member, and 1 no space, 2 corrupt, or another number.
-    pub raised: BTreeSet<(MemberId, i32)>,
-    /// Which checks a member up to 3.5 makes that was up at the last change of alarms and since:
-    /// permissions, space, corruption. None if that is not known.
-    pub online: Option<[bool; 3]>,
+    pub online: Option<Layers>,
     /// Since that change a member was seen to start.
     pub restarts_seen: bool,
 }
@@ -118,30 +106,6 @@ impl Alarms {
         freeze::is_member(member) && is_raised(NO_SPACE) && is_raised(CORRUPT)
     }
 
-    #[must_use]
-    pub fn of_parts(parts: AlarmParts) -> Self {
-        let online = parts.online.map(|[auth, capped, corrupt]| Layers {
-            auth,
-            capped,
-            corrupt,
-        });
-        Self {
-            raised: parts.raised,
-            online,
-            restarts_seen: parts.restarts_seen,
-        }
-    }
-
-    #[must_use]
-    pub fn parts(&self) -> AlarmParts {
-        let layers = |online: Layers| [online.auth, online.capped, online.corrupt];
-        AlarmParts {
-            raised: self.raised.clone(),
-            online: self.online.map(layers),
-            restarts_seen: self.restarts_seen,
-        }
-    }
-
     /// Adds an alarm that was raised before the state was taken.
     pub(super) fn restore(&mut self, member: MemberId, kind: i32) {
         self.raised.insert((member, kind));
@@ -150,11 +114,6 @@ impl Alarms {
 
     /// A member started: up to 3.5 it has the layers that follow from the set.
     pub(super) fn member_started(&mut self) {
-        self.restarts_seen = true;
-    }
-
-    /// The primary runs another release from now on, so members started.
-    pub(super) fn release_changed(&mut self) {
         self.restarts_seen = true;
     }
 

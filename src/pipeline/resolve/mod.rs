@@ -44,8 +44,10 @@ mod write;
 mod tests;
 
 pub use crate::etcd::version::Version;
-pub use alarm::{AlarmParts, Alarms, CLEAR as CLEAR_ALARM};
-pub use auth::{AuthChange, AuthState, FormerParts, Login, Password, Permission, Role, User};
+pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
+pub use auth::{
+    AuthChange, AuthState, Former, FormerParts, Login, Password, Permission, Role, User,
+};
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use doubt::{Evidence, Settled};

@@ -200,7 +200,8 @@ impl PrimaryState {
                 self.told = Some(self.side());
             }
             self.settings.rules = rules;
-            self.alarms.release_changed();
+            // Another release means that members started.
+            self.alarms.member_started();
         }
     }
 

@@ -20,33 +20,29 @@ use super::state::{AuthState, User};
 /// What may be left in the buffers of the primary's members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::pipeline::resolve) struct FormerRecords {
-    /// Those who got or lost role root.
-    users: BTreeMap<String, Former>,
-    /// Of all users written since the buffers were known to be empty, the first in order.
-    first: Option<String>,
+    kept: FormerParts,
     /// Entries with an effect since a user was written.
     quiet: u32,
-    /// How often any of it but the last changed.
+    /// How often `kept` changed.
     changes: u64,
 }
 
 /// What is kept of it over a restart; who reads it takes the last user for just written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormerParts {
-    /// Those who got or lost role root: whether a record of theirs may have stood after another,
-    /// and whether members may see it.
-    pub users: BTreeMap<String, (bool, bool)>,
+    /// Users who got or lost role root.
+    pub users: BTreeMap<String, Former>,
     /// Of all users written since the buffers were known to be empty, the first in order.
     pub first: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Former {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Former {
     /// It may have stood after another in a batch, and so lie where the lookup comes to when
     /// others are written.
-    is_behind: bool,
+    pub is_behind: bool,
     /// Members may see it.
-    is_visible: bool,
+    pub is_visible: bool,
 }
 
 /// A batch ends after so many writes at the latest, and after two without a user nothing is left.
@@ -57,12 +53,13 @@ const USERS_MAX: usize = 10_000;
 impl FormerRecords {
     /// True if members may see a record of the user that says otherwise about role root.
     pub(in crate::pipeline::resolve) fn may_be_seen(&self, name: &str) -> bool {
-        self.users.get(name).is_some_and(|former| former.is_visible)
+        let former = self.kept.users.get(name);
+        former.is_some_and(|former| former.is_visible)
     }
 
     /// Notes an entry that has an effect and leaves users alone.
     pub(in crate::pipeline::resolve) fn note_other(&mut self) {
-        if self.first.is_none() && self.users.is_empty() {
+        if self.kept.first.is_none() && self.kept.users.is_empty() {
             return;
         }
         self.quiet = self.quiet.saturating_add(1);
@@ -85,27 +82,11 @@ impl FormerRecords {
     }
 
     pub(in crate::pipeline::resolve) fn parts(&self) -> FormerParts {
-        let users = self.users.iter();
-        FormerParts {
-            users: users
-                .map(|(name, former)| (name.clone(), (former.is_behind, former.is_visible)))
-                .collect(),
-            first: self.first.clone(),
-        }
+        self.kept.clone()
     }
 
     pub(in crate::pipeline::resolve) fn take_in(&mut self, parts: FormerParts) {
-        let users = parts.users.into_iter();
-        self.users = users
-            .map(|(name, (is_behind, is_visible))| {
-                let former = Former {
-                    is_behind,
-                    is_visible,
-                };
-                (name, former)
-            })
-            .collect();
-        (self.first, self.quiet) = (parts.first, 0);
+        (self.kept, self.quiet) = (parts, 0);
         self.changes += 1;
     }
 
@@ -121,24 +102,24 @@ impl FormerRecords {
             let had_root = auth.users.get(name).is_some_and(User::is_root);
             let has_root = new.as_ref().is_some_and(User::is_root);
             if had_root != has_root {
-                let is_behind = self.first.as_ref().is_some_and(|first| first < name);
-                let former = self.users.entry(name.clone()).or_default();
+                let is_behind = self.kept.first.as_ref().is_some_and(|first| first < name);
+                let former = self.kept.users.entry(name.clone()).or_default();
                 former.is_behind |= is_behind;
                 former.is_visible |= new.is_none();
             }
             if new.is_none() {
                 continue;
             }
-            if self.first.as_ref().is_none_or(|first| name < first) {
-                self.first = Some(name.clone());
+            if self.kept.first.as_ref().is_none_or(|first| name < first) {
+                self.kept.first = Some(name.clone());
             }
             let after = (Bound::Excluded(name.clone()), Bound::Unbounded);
-            for (_, former) in self.users.range_mut(after) {
+            for (_, former) in self.kept.users.range_mut(after) {
                 former.is_visible |= former.is_behind;
             }
         }
-        while self.users.len() > USERS_MAX {
-            self.users.pop_first();
+        while self.kept.users.len() > USERS_MAX {
+            self.kept.users.pop_first();
         }
     }
 }

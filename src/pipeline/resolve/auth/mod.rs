@@ -13,8 +13,8 @@ mod tree;
 mod tests;
 
 pub use change::AuthChange;
-pub use former::FormerParts;
 pub(super) use former::FormerRecords;
+pub use former::{Former, FormerParts};
 pub(super) use permitted::{Access, Refusal, Right};
 pub(super) use requests::{AdminRequest, decide};
 pub use state::{AuthState, Login, Password, Permission, Role, User};
