@@ -290,10 +290,7 @@ impl Member {
 }
 
 fn either(one: Option<Span>, other: Option<Span>) -> Option<Span> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.and(other)),
-        (one, other) => one.or(other),
-    }
+    one.into_iter().chain(other).reduce(Span::and)
 }
 
 impl Releases {

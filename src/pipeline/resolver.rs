@@ -141,13 +141,8 @@ impl Resolver {
     fn names(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
         let keys = wanted.iter();
         let (known, unknown): (Vec<_>, Vec<_>) = keys.partition(|key| self.values.knows(key));
-        let (mut names, mut others) = (Vec::new(), Vec::new());
-        for key in unknown {
-            match self.scope.to_standby(key) {
-                Some(name) => names.push(name),
-                None => others.push(key.clone()),
-            }
-        }
+        let names = unknown.iter().filter_map(|key| self.scope.to_standby(key));
+        let mut names: Vec<Bytes> = names.collect();
         if !names.is_empty() {
             // As many again each time: the entry is decided anew after each.
             names.truncate(known.len().max(VALUES_AT_ONCE));
@@ -156,7 +151,7 @@ impl Resolver {
         Err(PipelineError::OutOfScope {
             index: entry.index,
             kind: entry.op.kind(),
-            key: ShownKey(others.into_iter().next().unwrap_or_default()),
+            key: ShownKey(unknown.into_iter().next().cloned().unwrap_or_default()),
         })
     }
 

@@ -73,11 +73,7 @@ impl Milestones {
             }
         }
         if self.points.len() == MILESTONES_MAX {
-            let mut number = 0;
-            self.points.retain(|_| {
-                number += 1;
-                number % 2 == 1
-            });
+            self.points = self.points.iter().copied().step_by(2).collect();
             self.stride = self.stride.saturating_mul(2);
         }
         self.points.push_back(Milestone { primary, standby });

@@ -27,7 +27,7 @@ pub(super) fn decide(
         Class::Txn(txn) => decide_txn(state, values, txn, view),
         Class::Compaction(compaction) => decide_compaction(state, compaction),
         Class::LeaseGrant(grant) => Ok(decide_grant(state, grant)),
-        Class::LeaseRevoke(revoke) => decide_revoke(state, revoke),
+        Class::LeaseRevoke(revoke) => decide_revoke(state, LeaseId(revoke.id)),
         Class::LeaseCheckpoint(checkpoint) => {
             let left = checkpoint.checkpoints.iter();
             let left = left.map(|one| (LeaseId(one.id), one.remaining_ttl));
@@ -57,14 +57,10 @@ fn decide_grant(state: &PrimaryState, grant: &etcdpb::LeaseGrantRequest) -> Deci
     }
 }
 
-fn decide_revoke(
-    state: &PrimaryState,
-    revoke: &etcdpb::LeaseRevokeRequest,
-) -> Result<Decision, Problem> {
-    if let Some(reason) = lease::revoke_refusal(state, revoke) {
-        return Ok(Decision::Nothing(reason));
+fn decide_revoke(state: &PrimaryState, id: LeaseId) -> Result<Decision, Problem> {
+    if state.lease(id).is_none() {
+        return Ok(Decision::Nothing("lease not found"));
     }
-    let id = LeaseId(revoke.id);
     let deletes = lease::deletes(state, id)?;
     Ok(Decision::Effect(Effect::Revoke(id, deletes)))
 }

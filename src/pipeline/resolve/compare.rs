@@ -55,7 +55,7 @@ fn decide(state: &PrimaryState, values: &Values, compare: &Compare) -> Result<Ve
     if found.peek().is_none() {
         let holds = match target {
             Target::Value(_, _) => false,
-            Target::Number(of, operand) => matches(compare.result, of(None).cmp(&operand)),
+            Target::Number(_, operand) => matches(compare.result, 0_i64.cmp(&operand)),
             Target::Unknown => matches(compare.result, Ordering::Equal),
         };
         return Ok(if holds {
@@ -81,7 +81,7 @@ fn decide(state: &PrimaryState, values: &Values, compare: &Compare) -> Result<Ve
                 }
             }
             Target::Value(_, _) => matches(compare.result, Ordering::Greater),
-            Target::Number(of, operand) => matches(compare.result, of(Some(meta)).cmp(&operand)),
+            Target::Number(of, operand) => matches(compare.result, of(meta).cmp(&operand)),
             Target::Unknown => matches(compare.result, Ordering::Equal),
         };
         if !holds {
@@ -115,7 +115,8 @@ fn fetched<'v>(
 /// zero or no bytes.
 #[derive(Clone, Copy)]
 enum Target<'a> {
-    Number(fn(Option<&KeyMeta>) -> i64, i64),
+    /// A field of the key, which is 0 for a missing key, and the operand.
+    Number(fn(&KeyMeta) -> i64, i64),
     Value(&'a [u8], Digest),
     Unknown,
 }
@@ -125,38 +126,22 @@ impl<'a> Target<'a> {
         let value = |value: &'a [u8]| Self::Value(value, state.digest_key().digest(value));
         let operand = compare.target_union.as_ref();
         match (compare.target, operand) {
-            (0, Some(TargetUnion::Version(n))) => Self::Number(version, *n),
-            (0, _) => Self::Number(version, 0),
-            (1, Some(TargetUnion::CreateRevision(n))) => Self::Number(created, *n),
-            (1, _) => Self::Number(created, 0),
-            (2, Some(TargetUnion::ModRevision(n))) => Self::Number(modified, *n),
-            (2, _) => Self::Number(modified, 0),
+            (0, Some(TargetUnion::Version(n))) => Self::Number(|key| key.version, *n),
+            (0, _) => Self::Number(|key| key.version, 0),
+            (1, Some(TargetUnion::CreateRevision(n))) => Self::Number(|key| key.created.0, *n),
+            (1, _) => Self::Number(|key| key.created.0, 0),
+            (2, Some(TargetUnion::ModRevision(n))) => Self::Number(|key| key.modified.0, *n),
+            (2, _) => Self::Number(|key| key.modified.0, 0),
             (3, Some(TargetUnion::Value(operand))) => value(operand),
             (3, _) => value(&[]),
-            (4, Some(TargetUnion::Lease(n))) => Self::Number(lease, *n),
-            (4, _) => Self::Number(lease, 0),
+            (4, Some(TargetUnion::Lease(n))) => Self::Number(|key| key.lease.0, *n),
+            (4, _) => Self::Number(|key| key.lease.0, 0),
             (_, _) => Self::Unknown,
         }
     }
 }
 
 // What each target reads; all zero of a key that does not exist.
-
-fn version(meta: Option<&KeyMeta>) -> i64 {
-    meta.map_or(0, |meta| meta.version)
-}
-
-fn created(meta: Option<&KeyMeta>) -> i64 {
-    meta.map_or(0, |meta| meta.created.0)
-}
-
-fn modified(meta: Option<&KeyMeta>) -> i64 {
-    meta.map_or(0, |meta| meta.modified.0)
-}
-
-fn lease(meta: Option<&KeyMeta>) -> i64 {
-    meta.map_or(0, |meta| meta.lease.0)
-}
 
 /// Whether `operator` is satisfied by `order`; an unknown operator always is.
 fn matches(operator: i32, order: Ordering) -> bool {

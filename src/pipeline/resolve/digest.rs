@@ -14,12 +14,8 @@ impl Digest {
     /// As 16 bytes, for a record that outlives the process.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
-        let [high, low] = self.0;
-        let mut bytes = [0; 16];
-        let (first, second) = bytes.split_at_mut(8);
-        first.copy_from_slice(&high.to_be_bytes());
-        second.copy_from_slice(&low.to_be_bytes());
-        bytes
+        let [high, low] = self.0.map(u128::from);
+        (high << 64 | low).to_be_bytes()
     }
 
     #[must_use]

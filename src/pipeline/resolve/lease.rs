@@ -5,7 +5,7 @@ use super::error::Problem;
 use super::state::{Lease, PrimaryState};
 use super::write::Writer;
 use crate::etcd::ids::LeaseId;
-use crate::etcd::pb::etcdpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use crate::etcd::pb::etcdpb::LeaseGrantRequest;
 
 /// Why a grant is refused.
 ///
@@ -28,16 +28,6 @@ pub(super) fn grant_refusal(
 
 pub(super) fn granted_ttl(state: &PrimaryState, request: &LeaseGrantRequest) -> i64 {
     request.ttl.max(state.settings.lease_ttl_min)
-}
-
-pub(super) fn revoke_refusal(
-    state: &PrimaryState,
-    request: &LeaseRevokeRequest,
-) -> Option<&'static str> {
-    match state.lease(LeaseId(request.id)) {
-        Some(_) => None,
-        None => Some("lease not found"),
-    }
 }
 
 /// The deletes of the keys attached to a lease; None if there are none.

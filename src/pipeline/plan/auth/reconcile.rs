@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::given::{Held, may_log_in};
 use super::{AuthCall, FirstPassword, Given, NewPassword, Permissions, ROOT, Store};
-use crate::etcd::secret::Credentials;
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
 /// How this program gets into the standby.
@@ -18,13 +17,6 @@ pub enum Access {
     Certificate,
     /// With a password, which we set ourselves as long as requests are not checked.
     Password,
-}
-
-impl Access {
-    #[must_use]
-    pub fn of(login: Option<&Credentials>) -> Self {
-        login.map_or(Self::NoPassword, |_| Self::Password)
-    }
 }
 
 /// What a plan depends on beside the two stores.
@@ -76,21 +68,16 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
         draft.role(name, role.permissions());
     }
     // Step by step for all of them, as what does not depend on each other may be done at once.
-    let users = || {
-        wanted
-            .users()
-            .iter()
-            .filter(|(name, _)| *name != terms.ours)
-    };
-    let new: Vec<(&String, bool)> = users()
-        .map(|(name, user)| (name, draft.add_user(name, user)))
-        .collect();
-    for ((name, is_new), (_, user)) in new.into_iter().zip(users()) {
+    let users = wanted.users().iter();
+    let users = users.filter(|(name, _)| *name != terms.ours);
+    let added = users.clone().map(|(name, user)| draft.add_user(name, user));
+    let added: Vec<bool> = added.collect();
+    for ((name, user), is_new) in users.clone().zip(added) {
         if may_log_in(user) {
             draft.password(name, user, is_new);
         }
     }
-    for (name, user) in users() {
+    for (name, user) in users {
         draft.roles_of(name, user);
     }
     if wanted.is_enabled() && !draft.store.enabled {
@@ -113,6 +100,12 @@ impl Draft<'_> {
     fn push(&mut self, call: AuthCall) {
         self.store.apply(&call);
         self.plan.calls.push(call);
+    }
+
+    /// True for our own user, and for one that was made for the primary's user of this name.
+    fn stays(&self, name: &str) -> bool {
+        let wanted = self.wanted.users().get(name);
+        name == self.terms.ours || wanted.is_some_and(|user| self.given.is_made_for(name, user))
     }
 
     /// Our own user, with role root.
@@ -143,13 +136,7 @@ impl Draft<'_> {
     /// What etcd refuses as long as it checks requests, the primary did with auth disabled too.
     fn disable(&mut self) {
         let store = &self.store;
-        let root_is_another = store.users.contains_key(ROOT)
-            && self.terms.ours != ROOT
-            && self
-                .wanted
-                .users()
-                .get(ROOT)
-                .is_none_or(|user| !self.given.is_made_for(ROOT, user));
+        let root_is_another = store.users.contains_key(ROOT) && !self.stays(ROOT);
         let role_goes = store.roles.contains_key(ROOT) && !self.wanted.roles().contains_key(ROOT);
         if store.enabled && (!self.wanted.is_enabled() || root_is_another || role_goes) {
             self.push(AuthCall::Disable);
@@ -159,13 +146,7 @@ impl Draft<'_> {
     fn remove_users(&mut self) {
         let names: Vec<String> = self.store.users.keys().cloned().collect();
         for name in names {
-            let stays = name == self.terms.ours
-                || self
-                    .wanted
-                    .users()
-                    .get(&name)
-                    .is_some_and(|user| self.given.is_made_for(&name, user));
-            if !stays {
+            if !self.stays(&name) {
                 self.push(AuthCall::DeleteUser { name });
             }
         }
@@ -197,12 +178,10 @@ impl Draft<'_> {
         }
         let stored = self.store.roles.get(name).map_or(&[][..], Vec::as_slice);
         let (goal, have) = (Permissions::of(wanted), Permissions::of(stored));
-        let superfluous: Vec<(Bytes, Bytes)> = stored
+        let superfluous: BTreeSet<(Bytes, Bytes)> = stored
             .iter()
             .filter(|old| goal.kind(&old.key, &old.range_end).is_none())
             .map(|old| (old.key.clone(), old.range_end.clone()))
-            .collect::<BTreeSet<_>>()
-            .into_iter()
             .collect();
         for (key, range_end) in superfluous {
             self.revoke(name, key, range_end);

@@ -114,14 +114,10 @@ impl Permissions {
                 continue;
             }
             let range = (permission.key.clone(), permission.range_end.clone());
-            union
-                .entry(range)
-                .and_modify(|kind| {
-                    if *kind != permission.kind {
-                        *kind = BOTH;
-                    }
-                })
-                .or_insert(permission.kind);
+            let kind = union.entry(range).or_insert(permission.kind);
+            if *kind != permission.kind {
+                *kind = BOTH;
+            }
         }
         Self(union)
     }

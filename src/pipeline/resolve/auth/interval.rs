@@ -17,11 +17,7 @@ impl Interval {
     /// What `key` and `range_end` of a permission or of a request stand for.
     pub(super) fn of(key: &Bytes, range_end: &Bytes) -> Self {
         let end = match range_end.as_ref() {
-            [] => {
-                let mut next = key.to_vec();
-                next.push(0);
-                next.into()
-            }
+            [] => [&key[..], &[0]].concat().into(),
             [0] => Bytes::new(),
             _ => range_end.clone(),
         };
@@ -54,12 +50,7 @@ impl Interval {
 }
 
 pub(super) fn compare(one: &Bytes, two: &Bytes) -> Ordering {
-    match (one.is_empty(), two.is_empty()) {
-        (true, true) => Ordering::Equal,
-        (true, false) => Ordering::Greater,
-        (false, true) => Ordering::Less,
-        (false, false) => one.cmp(two),
-    }
+    (one.is_empty(), one).cmp(&(two.is_empty(), two))
 }
 
 /// True if the intervals together hold all of `wanted`. All of them are regular.

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 
 use super::state::{Permission, Role};
 use crate::pipeline::resolve::error::Problem;
@@ -26,9 +27,7 @@ pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), Problem> {
         ));
     }
     if of_key.first().is_some_and(same_range) {
-        if let Some(old) = role.permissions.get_mut(first) {
-            old.kind = new.kind;
-        }
+        role.permissions[first].kind = new.kind;
         return Ok(());
     }
     role.permissions.push(new);
@@ -54,13 +53,9 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
     let appended = permissions.to_vec();
     permissions.sort_by(|a, b| a.key.cmp(&b.key));
     if permissions.len() > PREDICTED_MAX {
-        return permissions
-            .windows(2)
-            .filter_map(|pair| match pair {
-                [a, b] if a.key == b.key && a != b => Some(a.key.clone()),
-                _ => None,
-            })
-            .collect();
+        let pairs = permissions.iter().tuple_windows();
+        let tied = pairs.filter(|(a, b)| a.key == b.key && a != b);
+        return tied.map(|(a, _)| a.key.clone()).collect();
     }
     let mut shelled = appended;
     shell_pass(&mut shelled);
@@ -76,11 +71,7 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
 /// What Go before 1.19 does to a short list before it inserts.
 fn shell_pass(permissions: &mut [Permission]) {
     for i in SHELL_GAP..permissions.len() {
-        let out_of_order = match (permissions.get(i - SHELL_GAP), permissions.get(i)) {
-            (Some(before), Some(this)) => this.key < before.key,
-            (None, _) | (_, None) => false,
-        };
-        if out_of_order {
+        if permissions[i].key < permissions[i - SHELL_GAP].key {
             permissions.swap(i - SHELL_GAP, i);
         }
     }

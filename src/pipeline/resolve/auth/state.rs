@@ -163,10 +163,7 @@ impl Role {
     /// A role with these permissions, in the order in which the primary stores them.
     #[must_use]
     pub fn new(permissions: Vec<Permission>) -> Self {
-        Self {
-            permissions,
-            unordered: BTreeSet::new(),
-        }
+        Self::restored(permissions, BTreeSet::new())
     }
 
     /// A role as it was; the permissions for the keys in `unordered` have no known order.
