@@ -71,14 +71,9 @@ impl Turn {
 
     /// Has the next process make the standby the copy of the new history; the end of this one.
     pub(super) async fn copy_from_next_start_on(&self, why: &(dyn Display + Sync)) -> Fatal {
-        match self.copy_from_now_on(why).await {
-            Ok(()) => {
-                let message =
-                    "the next process makes the standby the copy of the new history: start it";
-                Fatal::new(Exit::Halted, message)
-            }
-            Err(fatal) => fatal,
-        }
+        let message = "the next process makes the standby the copy of the new history: start it";
+        let failed = self.copy_from_now_on(why).await.err();
+        failed.unwrap_or_else(|| Fatal::new(Exit::Halted, message))
     }
 
     /// Notes in the standby that its keys must be compared with a snapshot.

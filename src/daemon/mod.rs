@@ -115,7 +115,7 @@ async fn take_turns(process: &Process) -> Result<Exit, Fatal> {
                 let live = |turn| watch::live(turn, (**client).clone(), *options);
                 Box::pin(process.portless_turn(is_first, live)).await
             }
-            Source::Raft(peers) => Box::pin(raft::turn(process, peers, is_first)).await,
+            Source::Raft(peers) => Box::pin(raft::Learning { process, peers }.turn(is_first)).await,
             Source::ZooKeeper(settings) => {
                 let live = |turn| zookeeper::live(turn, settings.clone());
                 Box::pin(process.portless_turn(is_first, live)).await

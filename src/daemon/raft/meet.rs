@@ -31,8 +31,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// each member is asked.
 pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallible {
     loop {
-        let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
-        let found = match join::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await {
+        let found = match look_up(peers).await {
             Ok(Lookup::Found(found)) => Some(found),
             Err(join::JoinError::Voter { found, .. }) => Some(*found),
             // The replica with the lock says what is wrong.
@@ -68,13 +67,7 @@ impl App {
     pub(super) async fn join(&self) -> Result<Option<Enrollment>, Fatal> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let lookup = join::find_self(
-                self.peers.tls.as_ref(),
-                &self.peers.urls,
-                &self.peers.advertise,
-                JOIN_TIMEOUT,
-            );
-            let Some(lookup) = self.turn.unless_stopped(lookup).await else {
+            let Some(lookup) = self.turn.unless_stopped(look_up(&self.peers)).await else {
                 return Ok(None);
             };
             let waiting_for = match lookup {
@@ -136,14 +129,8 @@ impl App {
 
     /// Refuses a standby that has a URL of the primary: it may not let us in to say who it is.
     pub(super) fn check_other_urls(&self, joined: &Enrollment) -> Result<(), Fatal> {
-        let theirs = joined.members.iter().flat_map(|member| &member.client_urls);
-        match in_both(&self.turn.config.standby.endpoints, theirs) {
-            Some(_) => {
-                let same = ContactError::SameCluster(joined.identity.cluster);
-                Err(Fatal::new(Exit::SameCluster, same))
-            }
-            None => Ok(()),
-        }
+        let cluster = joined.identity.cluster;
+        same_cluster(&self.turn.config, cluster, &joined.members).map_or(Ok(()), Err)
     }
 }
 
@@ -156,9 +143,8 @@ async fn how_to_add(
     is_waiting: bool,
 ) -> String {
     let has_learner = members.iter().any(|member| member.is_learner);
-    let asked = peers.urls.iter().take(usize::from(has_learner));
     let mut release = None;
-    for url in asked {
+    if has_learner && let Some(url) = peers.urls.first() {
         let versions = members::fetch_version(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
         release = versions.ok().map(|versions| versions.server);
     }
@@ -176,13 +162,7 @@ async fn how_to_add(
 
 /// Why a replica that waits could not take over, if the primary says so.
 pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<String> {
-    let lookup = join::find_self(
-        peers.tls.as_ref(),
-        &peers.urls,
-        &peers.advertise,
-        JOIN_TIMEOUT,
-    );
-    match lookup.await {
+    match look_up(peers).await {
         Ok(Lookup::NotListed { cluster, members }) => {
             Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
         }
@@ -208,24 +188,15 @@ pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
 
 /// Why the standby does not let us in: it may be the primary.
 pub(super) async fn unless_primary(config: &Config, peers: &Peers, refused: Fatal) -> Fatal {
-    let asked = peers
-        .urls
-        .iter()
-        .filter(|_| refused.exit == Exit::StandbyRefuses);
-    for url in asked {
+    if refused.exit != Exit::StandbyRefuses {
+        return refused;
+    }
+    for url in &peers.urls {
         let listing = members::fetch_members(peers.tls.as_ref(), url, JOIN_TIMEOUT).await;
-        let Ok(listing) = listing else {
-            continue;
-        };
-        let theirs = listing
-            .members
-            .iter()
-            .flat_map(|member| &member.client_urls);
-        if in_both(&config.standby.endpoints, theirs).is_some() {
-            return Fatal::new(
-                Exit::SameCluster,
-                ContactError::SameCluster(listing.cluster),
-            );
+        if let Ok(listing) = listing
+            && let Some(same) = same_cluster(config, listing.cluster, &listing.members)
+        {
+            return same;
         }
     }
     refused
@@ -247,4 +218,16 @@ fn join_exit(error: &join::JoinError) -> Option<Exit> {
             .all(|(_, cause)| !matches!(cause, members::FetchError::Http(_)))
             .then_some(Exit::NotAPeer),
     }
+}
+
+async fn look_up(peers: &Peers) -> Result<Lookup, join::JoinError> {
+    let (tls, ours) = (peers.tls.as_ref(), &peers.advertise);
+    join::find_self(tls, &peers.urls, ours, JOIN_TIMEOUT).await
+}
+
+/// The error for a standby endpoint that is a client URL of one of the primary's members.
+fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
+    let theirs = members.iter().flat_map(|member| &member.client_urls);
+    let same = ContactError::SameCluster(primary);
+    in_both(&config.standby.endpoints, theirs).map(|_| Fatal::new(Exit::SameCluster, same))
 }

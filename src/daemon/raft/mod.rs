@@ -31,7 +31,7 @@ use crate::status::Joined;
 use release::{Asking, Release};
 pub use spared::until_spared;
 use stream::Session;
-pub(super) use turn::turn;
+pub(super) use turn::Learning;
 
 /// A learner that holds the lock.
 struct App {

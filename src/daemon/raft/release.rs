@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use itertools::Itertools as _;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -157,11 +158,7 @@ impl Asking {
 }
 
 fn tell_changed(before: &BTreeSet<Version>, releases: &BTreeSet<Version>) {
-    let text = |releases: &BTreeSet<Version>| {
-        let releases: Vec<String> = releases.iter().map(Version::to_string).collect();
-        releases.join(", ")
-    };
-    let (from, to) = (text(before), text(releases));
+    let (from, to) = (before.iter().join(", "), releases.iter().join(", "));
     if releases.len() > 1 {
         tracing::warn!(
             from,

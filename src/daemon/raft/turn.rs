@@ -26,22 +26,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_secs(30);
 /// How long another process may have the port that was ours.
 const PORT_PATIENCE: Duration = Duration::from_secs(10);
-pub(in crate::daemon) async fn turn(
-    process: &Process,
-    peers: &Peers,
-    is_first: bool,
-) -> Result<Over, Fatal> {
-    Learning { process, peers }.turn(is_first).await
-}
 
 /// A process whose source is the raft log.
-struct Learning<'a> {
-    process: &'a Process,
-    peers: &'a Peers,
+pub(in crate::daemon) struct Learning<'a> {
+    pub(in crate::daemon) process: &'a Process,
+    pub(in crate::daemon) peers: &'a Peers,
 }
 
 impl Learning<'_> {
-    async fn turn(&self, is_first: bool) -> Result<Over, Fatal> {
+    pub(in crate::daemon) async fn turn(&self, is_first: bool) -> Result<Over, Fatal> {
         let address = self.peers.listen;
         let unusable = |error| listen_error("--listen-peer-url", address, &error);
         // The address is ours and closed: members go on to the URL of the replica with the lock.
