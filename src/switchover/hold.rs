@@ -20,15 +20,11 @@ pub(super) fn keep_leases(clusters: &Clusters, kept: &Kept) -> AbortOnDropHandle
 async fn renew(clusters: &Clusters, kept: &Kept) {
     loop {
         // A promotion replaces the user that we log in as.
-        match clusters.let_in().await {
-            Ok((_, mut standby, _)) => {
-                let failure = kept.keep_alive(&mut standby).await;
-                tracing::debug!(%failure, "cannot renew the leases, retrying");
-            }
-            Err(failure) => {
-                tracing::debug!(%failure, "cannot renew the leases, retrying");
-            }
-        }
+        let failure = match clusters.let_in().await {
+            Ok((_, mut standby, _)) => kept.keep_alive(&mut standby).await,
+            Err(failure) => failure,
+        };
+        tracing::debug!(%failure, "cannot renew the leases, retrying");
         tokio::time::sleep(RETRY_EVERY).await;
     }
 }

@@ -17,9 +17,7 @@ pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
         (StreamRecord::Promoted(begun), guard) => (begun.checkpoint.clone(), Some((begun, guard))),
     };
     let primary = Survey::ask(clusters.primary.as_ref()).await;
-    let is_open = promotion
-        .as_ref()
-        .is_some_and(|(record, _)| record.is_open());
+    let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
     // It may take writes again since, and the checkpoint does not show that.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));

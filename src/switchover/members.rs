@@ -8,10 +8,10 @@
 //! # Source
 //! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on what is compacted.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
+use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client::{Cluster, Role};
@@ -230,15 +230,11 @@ async fn users_digest(member: &Client) -> Result<u64, Fatal> {
 /// `voters`: how many the cluster has, also those that were not asked.
 fn judge(members: &[Member], voters: usize) -> Verdict {
     let holds = |one: &Member| (one.keys, one.digest, one.auth_revision, one.users_digest);
-    let mut groups: BTreeMap<_, Vec<&Member>> = BTreeMap::new();
-    for member in members {
-        groups.entry(holds(member)).or_default().push(member);
-    }
+    let groups = members.iter().counts_by(holds);
     if groups.len() < 2 {
         return Verdict::Same;
     }
-    let most = groups.values().find(|group| group.len() * 2 > voters);
-    let Some(right) = most.and_then(|group| group.first()).map(|one| holds(one)) else {
+    let Some((right, _)) = groups.into_iter().find(|(_, count)| count * 2 > voters) else {
         return Verdict::Unclear;
     };
     let off = members.iter().filter(|member| holds(member) != right);

@@ -150,7 +150,10 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
             return Err(Fatal::new(Exit::Failed, why));
         }
         let behind = asked.elapsed();
-        let owed = owed(clusters, &mut standby).await?;
+        let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
+        let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
+        // Clients would wait until an aligned standby has made these revisions.
+        let owed = if checkpoint.aligned { behind_by } else { 0 };
         let is_late = began.elapsed() > CLOSE_WITHIN;
         // Waiting helps no more. A frozen primary lets the standby catch up.
         let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
@@ -191,16 +194,6 @@ async fn bring_close(
             return Ok(());
         }
     }
-}
-
-/// Revisions that an aligned standby lacks: clients would wait until they are made.
-async fn owed(clusters: &Clusters, standby: &mut Etcd) -> Result<i64, Fatal> {
-    let (checkpoint, _) = clusters.checkpoint(standby).await?;
-    let now = standby.about().await?.revision;
-    Ok(match checkpoint.aligned {
-        true => checkpoint.revision.0 - now,
-        false => 0,
-    })
 }
 
 /// What a switch-over would mean for clients now, and which users could not log in.

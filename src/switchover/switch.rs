@@ -80,10 +80,7 @@ async fn switch_alone(
         let message = "somebody else is promoting this standby, or has done so just now";
         return Err(Fatal::new(Exit::Fenced, message));
     }
-    if promotion
-        .as_ref()
-        .is_some_and(|(record, _)| record.is_open())
-    {
+    if matches!(&promotion, Some((record, _)) if record.is_open()) {
         return Box::pin(promote_alone(clusters, known, steps)).await;
     }
     let primary = clusters.connect().await?;
@@ -214,20 +211,17 @@ async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let now = match Box::pin(thaw_own(clusters, own)).await {
         Ok(Left::Nothing) => {
             "called off, and the primary takes writes again: see that the syncer still runs"
-                .to_owned()
         }
         Ok(Left::Frozen) => {
             "called off, and the primary stays frozen, as somebody else froze it, too: run this \
              again, or `etcd-syncer switch --abort`"
-                .to_owned()
         }
         Ok(Left::Promotion) => {
             "the primary stays frozen, as somebody else promotes this standby or has done so: run \
              this again to see what came of it"
-                .to_owned()
         }
         Err(why) => {
-            format!("THE PRIMARY MAY STILL BE FROZEN ({why}): run `etcd-syncer switch --abort`")
+            &format!("THE PRIMARY MAY STILL BE FROZEN ({why}): run `etcd-syncer switch --abort`")
         }
     };
     Fatal::new(error.exit, format!("{error}; {now}"))

@@ -17,13 +17,13 @@ use crate::exit::Fatal;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Rules};
-use crate::replica::install::{Tally, Target};
+use crate::replica::install::Target;
 use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Rejoining, Shown, take_user_back};
 use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
-#[derive(Clone, Debug, serde::Serialize)]
+#[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Report {
     pub stream: String,
     /// The old primary.
@@ -63,17 +63,9 @@ impl Options {
             stream: self.stream.clone(),
             standby: found.old,
             primary: found.new,
-            index: RaftIndex(0),
-            revision: Revision(0),
             lost: found.surplus,
             saved: found.saved,
-            revisions: 0,
-            keys_written: 0,
-            keys_deleted: 0,
-            is_aligned: false,
-            users_without_password: Vec::new(),
-            has_other_writers: false,
-            steps: Vec::new(),
+            ..Report::default()
         };
         if let Task::Nothing(checkpoint) = found.task {
             steps.done("it is a standby already".to_owned());
@@ -160,17 +152,9 @@ impl Options {
             let halt = error.halt();
             Fatal::new(halt.exit, halt.reason)
         })?;
-        let progress = shown
-            .install
-            .borrow()
-            .as_ref()
-            .map(|progress| progress.tally);
-        let Tally {
-            revisions,
-            puts,
-            deletes,
-            ..
-        } = progress.unwrap_or_default();
+        let tally = shown.install.borrow().as_ref().map(|it| it.tally);
+        let tally = tally.unwrap_or_default();
+        let (revisions, puts, deletes) = (tally.revisions, tally.puts, tally.deletes);
         (report.revisions, report.keys_written) = (revisions, puts);
         report.keys_deleted = deletes;
         report.note(replica.checkpoint());

@@ -31,7 +31,6 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
-use crate::replica::standby::KeyValue;
 use crate::replica::standby::shared::Copies;
 use crate::replica::{Known, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
@@ -316,7 +315,7 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 
 /// The part of a range that a page shows, and the rest of it. What is added after these keys is
 /// seen with the next page.
-fn seen(range: KeyRange, page: &Page<KeyValue>) -> (KeyRange, Option<KeyRange>) {
+fn seen(range: KeyRange, page: &Page) -> (KeyRange, Option<KeyRange>) {
     let last = page.keys.last().filter(|_| page.has_more);
     let Some(rest) = last.and_then(|last| range.after(&last.key)) else {
         return (range, None);

@@ -12,7 +12,6 @@ use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
 use crate::replica::compare;
-use crate::replica::standby::KeyValue;
 
 impl Both<'_> {
     /// Compares the first keys of a range of the standby; what is left of it.
@@ -72,7 +71,7 @@ impl Both<'_> {
 
     /// The first keys as they are now, if the ledger was read at the latest checkpoint: whatever is
     /// new there is another client's.
-    async fn newest(&mut self, range: &KeyRange) -> Result<Option<Page<KeyValue>>, Unread> {
+    async fn newest(&mut self, range: &KeyRange) -> Result<Option<Page>, Unread> {
         let Some(latest) = &self.latest else {
             return Ok(None);
         };

@@ -38,18 +38,10 @@ pub(super) enum Unread {
     Failed(Fatal),
 }
 
-pub(super) struct Page<T> {
-    pub(super) keys: Vec<T>,
+#[derive(Default)]
+pub(super) struct Page {
+    pub(super) keys: Vec<KeyValue>,
     pub(super) has_more: bool,
-}
-
-impl<T> Page<T> {
-    fn empty() -> Self {
-        Self {
-            keys: Vec::new(),
-            has_more: false,
-        }
-    }
 }
 
 impl Reader {
@@ -62,7 +54,11 @@ impl Reader {
             // Each attempt asks for less.
             cluster: Box::pin(client.cluster(role, Duration::ZERO).connected()).await?,
             limit: FIRST_LIMIT,
-            pace: Pace::new(bytes_per_second_max),
+            pace: Pace {
+                bytes_per_second_max,
+                since: Instant::now(),
+                bytes: 0,
+            },
             latest: Revision(0),
             copies: None,
         })
@@ -108,7 +104,7 @@ impl Reader {
         &mut self,
         range: &KeyRange,
         other: &Bytes,
-    ) -> Result<(Page<KeyValue>, Option<Bytes>), Unread> {
+    ) -> Result<(Page, Option<Bytes>), Unread> {
         let (wanted, range) = (range, &self.stored(range));
         let answer = self.ask(async |cluster, limit| {
             let options = GetOptions::new().with_range(range.request_end());
@@ -129,7 +125,7 @@ impl Reader {
         });
         let page = answers
             .next()
-            .map_or_else(Page::empty, |answer| self.page(wanted, answer));
+            .map_or_else(Page::default, |answer| self.page(wanted, answer));
         self.pace.took(bytes_of(&page)).await;
         Ok((page, other))
     }
@@ -139,7 +135,7 @@ impl Reader {
         &mut self,
         range: &KeyRange,
         revision: i64,
-    ) -> Result<Page<KeyValue>, Unread> {
+    ) -> Result<Page, Unread> {
         let (wanted, range) = (range, &self.stored(range));
         let answer = self.ask(async |cluster, limit| {
             let options = GetOptions::new()
@@ -207,7 +203,7 @@ impl Reader {
     }
 
     /// Reads pages of the wished size from now on, after one with these keys.
-    pub(super) fn fit(&mut self, page: &Page<KeyValue>) {
+    pub(super) fn fit(&mut self, page: &Page) {
         let each = bytes_of(page) / page.keys.len().max(1) + 1;
         let fitting = i64::try_from(PAGE_BYTES / each).unwrap_or(LIMIT_MAX);
         self.limit = fitting.clamp(1, (self.limit * 2).min(LIMIT_MAX));
@@ -224,7 +220,7 @@ impl Reader {
             .map_or_else(|| range.clone(), |copies| copies.range(range))
     }
 
-    fn page(&self, range: &KeyRange, mut answer: GetResponse) -> Page<KeyValue> {
+    fn page(&self, range: &KeyRange, mut answer: GetResponse) -> Page {
         let has_more = answer.more();
         let keys = answer.take_kvs().into_iter().map(KeyValue::from);
         let keys = keys.map(|kv| match &self.copies {
@@ -241,7 +237,7 @@ impl Reader {
     }
 }
 
-pub(super) fn bytes_of(page: &Page<KeyValue>) -> usize {
+pub(super) fn bytes_of(page: &Page) -> usize {
     let keys = page.keys.iter();
     keys.map(|there| there.key.len() + there.value.len()).sum()
 }
@@ -254,14 +250,6 @@ struct Pace {
 }
 
 impl Pace {
-    fn new(bytes_per_second_max: Option<u64>) -> Self {
-        Self {
-            bytes_per_second_max,
-            since: Instant::now(),
-            bytes: 0,
-        }
-    }
-
     async fn took(&mut self, bytes: usize) {
         let Some(most) = self.bytes_per_second_max else {
             return;
