@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use itertools::Itertools as _;
+
 use super::primary::PATIENCE;
 use super::{Attaching, Known};
 use crate::etcd::ids::{MemberId, as_text};
@@ -21,13 +23,8 @@ impl Attaching {
     /// The URLs that the learner is to have.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        let mut urls = vec![self.peers.advertise.clone()];
-        for url in &self.replicas {
-            if !urls.contains(url) {
-                urls.push(url.clone());
-            }
-        }
-        urls
+        let urls = std::iter::once(&self.peers.advertise).chain(&self.replicas);
+        urls.unique().cloned().collect()
     }
 
     /// Adds the learner to the primary, and waits for a few seconds until its members connect.
@@ -40,13 +37,10 @@ impl Attaching {
         };
         let (urls, since) = (self.urls(), Instant::now());
         let member = match open.cluster.add_learner(&urls).await {
+            Ok(None) => self.listed().await,
             Ok(member) => member,
             // The answer may be lost, and the learner there.
             Err(fatal) => Some(self.listed().await.ok_or(fatal)?),
-        };
-        let member = match member {
-            Some(member) => Some(member),
-            None => self.listed().await,
         };
         let no_id = || Fatal::new(Exit::Failed, "the primary does not list the new learner");
         let member = member.ok_or_else(no_id)?;

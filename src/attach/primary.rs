@@ -1,9 +1,12 @@
 //! Looks at the primary, as its members tell it each other and as it tells clients. IO.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
+use etcd_client::AlarmType;
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use itertools::Itertools as _;
 
 use super::judge;
 use super::report::Report;
@@ -71,13 +74,7 @@ impl Primary {
         };
         let voters = members.iter().filter(|member| !member.is_learner);
         let asked = join_all(voters.map(|member| ask(config, peers, member))).await;
-        let (mut voters, mut silent) = (Vec::new(), Vec::new());
-        for answer in asked {
-            match answer {
-                Ok(voter) => voters.push(voter),
-                Err(why) => silent.push(why),
-            }
-        }
+        let (voters, silent): (_, Vec<_>) = asked.into_iter().partition_result();
         let primary = Self {
             cluster,
             members,
@@ -116,11 +113,8 @@ impl Primary {
     }
 
     fn check_releases(&self, report: &mut Report<'_>) {
-        let mut releases: Vec<Version> = self.voters.iter().map(|voter| voter.release).collect();
-        releases.sort_unstable();
-        releases.dedup();
-        let names: Vec<String> = releases.iter().map(Version::to_string).collect();
-        let names = format!("etcd {}", names.join(", "));
+        let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.release).collect();
+        let names = format!("etcd {}", releases.iter().join(", "));
         let unknown = releases
             .iter()
             .find_map(|release| Rules::of(*release).err());
@@ -285,10 +279,7 @@ impl Open {
             }
             Ok(alarms) if alarms.is_empty() => report.ok("alarms", "none"),
             Ok(alarms) => {
-                let each = alarms
-                    .iter()
-                    .map(|(member, alarm)| format!("{} of {member}", alarm.as_str_name()));
-                let found = each.collect::<Vec<_>>().join(", ");
+                let found = alarm_list(&alarms);
                 let remedy = "repair the primary first, then `etcdctl alarm disarm`";
                 report.error("alarms", found, Some(remedy.to_owned()));
             }
@@ -372,4 +363,9 @@ fn client(config: &Config, primary: &Primary, report: &mut Report<'_>) -> Option
 /// What a snapshot of the primary needs, for messages.
 pub(super) fn size(bytes: u64) -> String {
     HumanBytes(bytes).to_string()
+}
+
+pub(super) fn alarm_list(alarms: &[(MemberId, AlarmType)]) -> String {
+    let named = |&(member, alarm): &(_, AlarmType)| format!("{} of {member}", alarm.as_str_name());
+    alarms.iter().map(named).join(", ")
 }

@@ -7,9 +7,9 @@ use etcd_client::AlarmType;
 
 use self::limits::Limits;
 use super::judge::{self, Fit};
-use super::primary::{PATIENCE, Primary, size};
+use super::primary::{PATIENCE, Primary, alarm_list, size};
 use super::report::Report;
-use crate::client::{Cluster, Members, Role};
+use crate::client::{Members, Role};
 use crate::config::Config;
 use crate::etcd::ids::{ClusterId, RaftIndex};
 use crate::etcd::session::Session;
@@ -53,19 +53,14 @@ pub(super) async fn check(
     if !check_endpoints(config, &contact, report).await {
         return;
     }
-    match &contact.checkpoint {
-        None => report.ok(
-            "standby",
-            format!("{} is empty, and ours to write", contact.cluster),
+    let found = match &contact.checkpoint {
+        None => "is empty, and ours to write",
+        Some(checkpoint) => &format!(
+            "holds this primary up to index {}, and the stream goes on from there",
+            checkpoint.index
         ),
-        Some(checkpoint) => report.ok(
-            "standby",
-            format!(
-                "{} holds this primary up to index {}, and the stream goes on from there",
-                contact.cluster, checkpoint.index
-            ),
-        ),
-    }
+    };
+    report.ok("standby", format!("{} {found}", contact.cluster));
     let checkpoint = contact.checkpoint.as_ref();
     // A stream that waits for a snapshot does not go on from its index.
     if checkpoint.is_none_or(|checkpoint| {
@@ -75,15 +70,8 @@ pub(super) async fn check(
         super::learner::check_acknowledged(config, primary, held, report);
     }
     check_seed(config, &contact, report);
-    match Box::pin(config.standby.connect(Role::STANDBY)).await {
-        Ok(cluster) => {
-            if let Err(fatal) =
-                check_limits(config, &cluster, &contact, primary, used_bytes, report).await
-            {
-                report.error("standby", fatal.message, None);
-            }
-        }
-        Err(fatal) => report.error("standby", fatal.message, None),
+    if let Err(fatal) = check_limits(config, &contact, primary, used_bytes, report).await {
+        report.error("standby", fatal.message, None);
     }
 }
 
@@ -152,12 +140,9 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
         );
     }
     // One that holds nothing of the primary yet has no revision in common with it.
-    let is_aligned = contact
-        .checkpoint
-        .as_ref()
-        .is_some_and(|checkpoint| checkpoint.aligned && checkpoint.index > RaftIndex(0));
-    if is_aligned {
-        let found = match contact.checkpoint.as_ref().and_then(|held| held.merged) {
+    let held = contact.checkpoint.as_ref();
+    if let Some(held) = held.filter(|held| held.aligned && held.index > RaftIndex(0)) {
+        let found = match held.merged {
             Some(_) => "as the primary's; some were merged",
             None => "as the primary's: clients can be moved without noticing",
         };
@@ -179,21 +164,15 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
 /// Whether the stream goes on whatever the primary takes, on each member of both sides.
 async fn check_limits(
     config: &Config,
-    cluster: &Cluster,
     contact: &Contact,
     primary: &Primary,
     used_bytes: Option<u64>,
     report: &mut Report<'_>,
 ) -> Result<(), Fatal> {
+    let cluster = Box::pin(config.standby.connect(Role::STANDBY)).await?;
     let alarms = cluster.alarms().await?;
     if !alarms.is_empty() {
-        let each = alarms
-            .iter()
-            .map(|(member, alarm)| format!("{} of {member}", alarm.as_str_name()));
-        let found = format!(
-            "the standby has alarms: {}",
-            each.collect::<Vec<_>>().join(", ")
-        );
+        let found = format!("the standby has alarms: {}", alarm_list(&alarms));
         let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
         let is_frozen = !cluster.half_frozen_by().await?.is_empty();
         let remedy = judge::about_alarms(is_frozen, &kinds);

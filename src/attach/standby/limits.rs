@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use etcd_client::{Error, GetOptions};
 use futures_util::future::join_all;
+use itertools::Itertools as _;
 
 use crate::attach::primary::PATIENCE;
 use crate::client::{Cluster, Options, Role};
@@ -59,14 +60,7 @@ pub(super) async fn of(
         let greeted = greeted.get(&member.id).ok_or_else(|| name.clone())?;
         ask(greeted, &name).await.ok_or(name)
     });
-    let (mut known, mut silent) = (Vec::new(), Vec::new());
-    for answer in join_all(asked).await {
-        match answer {
-            Ok(limits) => known.push(limits),
-            Err(name) => silent.push(name),
-        }
-    }
-    (known, silent)
+    join_all(asked).await.into_iter().partition_result()
 }
 
 /// A member that answers.
