@@ -21,7 +21,7 @@ pub(super) struct History {
 }
 
 /// The worst of its seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Point {
     /// None if it was unknown at any time.
     lag_seconds: Option<f64>,
@@ -44,12 +44,6 @@ pub(super) struct HistoryPage {
 }
 
 impl Point {
-    const UNKNOWN: Self = Self {
-        lag_seconds: None,
-        is_in_sync: None,
-        writes: None,
-    };
-
     fn and(self, next: Self) -> Self {
         let (lag, more) = (self.lag_seconds, next.lag_seconds);
         let (writes, later) = (self.writes, next.writes);
@@ -90,7 +84,7 @@ impl History {
         // A process that was stopped meanwhile knows nothing of that time.
         let missed = usize::try_from(passed - 1).unwrap_or(POINTS_MAX);
         self.points.push_back(open);
-        let missed = std::iter::repeat_n(Point::UNKNOWN, missed.min(POINTS_MAX));
+        let missed = std::iter::repeat_n(Point::default(), missed.min(POINTS_MAX));
         self.points.extend(missed);
         let surplus = self.points.len().saturating_sub(POINTS_MAX);
         self.points.drain(..surplus);

@@ -1,7 +1,6 @@
 //! Serves the status page as Prometheus metrics. They are set at each scrape, except for the
 //! batch histograms, which the replica fills.
 
-use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
@@ -38,12 +37,13 @@ impl Metrics {
         let all = all.map(|(family, registry)| {
             let opts = Opts::new(full(family.name), family.help);
             let values = if family.is_counter() {
-                Values::Counter(registered(
-                    registry,
-                    CounterVec::new(opts, family.labels())?,
-                )?)
+                let counter = CounterVec::new(opts, family.labels())?;
+                registry.register(Box::new(counter.clone()))?;
+                Values::Counter(counter)
             } else {
-                Values::Gauge(registered(registry, GaugeVec::new(opts, family.labels())?)?)
+                let gauge = GaugeVec::new(opts, family.labels())?;
+                registry.register(Box::new(gauge.clone()))?;
+                Values::Gauge(gauge)
             };
             Ok((family, values))
         });
@@ -102,14 +102,6 @@ impl Metrics {
 
 fn full(name: &str) -> String {
     format!("etcd_syncer_{name}")
-}
-
-fn registered<C: Collector + Clone + 'static>(
-    registry: &Registry,
-    collector: C,
-) -> prometheus::Result<C> {
-    registry.register(Box::new(collector.clone()))?;
-    Ok(collector)
 }
 
 #[cfg(test)]

@@ -46,10 +46,11 @@ impl SnapshotPage {
     pub(super) fn of(board: &Board, joined: Option<&Joined>, now: Instant) -> Option<Self> {
         let transfer = joined.and_then(|joined| joined.transport.snapshot_progress());
         let install = board.replica.install.borrow().clone();
-        let index = transfer.as_ref().map(|transfer| transfer.index);
-        let index = index.or(install.as_ref().map(|install| install.index))?;
+        let (transfer, install) = (transfer.as_ref(), install.as_ref());
+        let index = transfer.map(|transfer| transfer.index);
+        let index = index.or(install.map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
-        let stage = match (&install, transfer.as_ref().map(|transfer| &transfer.phase)) {
+        let stage = match (install, transfer.map(|transfer| &transfer.phase)) {
             (Some(install), _) => install.stage.name().to_owned(),
             (None, Some(TransferPhase::Failed { why })) => format!("failed: {why}"),
             (None, Some(TransferPhase::Cancelled(why))) => format!("cancelled: {why}"),
@@ -58,29 +59,24 @@ impl SnapshotPage {
                 "received".to_owned()
             }
         };
-        let began = install.as_ref().map(|install| install.began);
-        let began = began.or(transfer.as_ref().map(|transfer| transfer.began));
-        let tally = install
-            .as_ref()
-            .map(|install| install.tally)
-            .unwrap_or_default();
-        let left = install.as_ref().and_then(|install| install.left(now));
+        let began = install.map(|install| install.began);
+        let began = began.or(transfer.map(|transfer| transfer.began));
+        let tally = install.map(|install| install.tally).unwrap_or_default();
+        let left = install.and_then(|install| install.left(now));
         Some(Self {
             index: index.0,
-            from: transfer.as_ref().map(|transfer| transfer.from.to_string()),
+            from: transfer.map(|transfer| transfer.from.to_string()),
             stage,
-            received_bytes: transfer.as_ref().map_or(0, |transfer| transfer.bytes),
-            received_bytes_per_second: transfer
-                .as_ref()
-                .map_or(0, |transfer| transfer.bytes_per_second),
-            keys: install.as_ref().map_or(0, |install| install.keys),
+            received_bytes: transfer.map_or(0, |transfer| transfer.bytes),
+            received_bytes_per_second: transfer.map_or(0, |transfer| transfer.bytes_per_second),
+            keys: install.map_or(0, |install| install.keys),
             keys_compared: tally.compared,
             puts: tally.puts,
             deletes: tally.deletes,
             same_value: tally.same_value,
             value_bytes: tally.value_bytes,
             seconds: began.map_or(0.0, |began| {
-                let end = install.as_ref().and_then(|install| install.finished);
+                let end = install.and_then(|install| install.finished);
                 let end = end.unwrap_or(now);
                 end.saturating_duration_since(began).as_secs_f64()
             }),

@@ -15,13 +15,7 @@ pub(super) const SOURCE: &[Family] = &[
     metric(
         "source_warnings",
         "Guarantees that the source cannot give now; the status page names them.",
-        Computed(|page| {
-            page.source
-                .rows
-                .iter()
-                .map(|row| f64::from(row.is_warning))
-                .fold(0.0, |sum, one| sum + one)
-        }),
+        Computed(|page| page.source.rows.iter().filter(|row| row.is_warning).count() as f64),
     ),
     metric(
         "watch_interruptions_total",
