@@ -71,17 +71,12 @@ impl Cluster {
     /// [`Fatal`] that tells an endpoint without an answer from a refusal.
     pub async fn connected(self) -> Result<Self, Fatal> {
         let name = self.role().name;
-        match Box::pin(self.reach()).await {
-            Ok(_) => Ok(self),
-            Err(failure @ Failure::Refused(_)) => {
-                let message = format!("the {name} does not let us in: {}", failure.reason());
-                Err(Fatal::new(Exit::Failed, message))
-            }
-            Err(failure) => {
-                let message = format!("the {name} does not answer: {}", failure.reason());
-                Err(Fatal::new(Exit::Failed, message))
-            }
-        }
+        let message = match Box::pin(self.reach()).await {
+            Ok(_) => return Ok(self),
+            Err(Failure::Refused(why)) => format!("the {name} does not let us in: {why}"),
+            Err(failure) => format!("the {name} does not answer: {}", failure.reason()),
+        };
+        Err(Fatal::new(Exit::Failed, message))
     }
 
     /// Reads keys, as the options say. An answer for one key may have any size, one for several
