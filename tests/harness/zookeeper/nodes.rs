@@ -48,7 +48,7 @@ pub fn restrict(path: &str) -> Request {
     acl.bytes(b"auth").bytes(b"").int(ANY_VERSION)
 }
 
-/// The path of a Dubbo provider of one of so many services: about 430 bytes.
+/// The path of a Dubbo provider of one of so many services: about 400 bytes.
 pub fn provider(number: usize, services: usize) -> String {
     let service = format!("com.example.shop.Service{}", number % services);
     format!(
