@@ -79,8 +79,7 @@ struct Attached<'a> {
 }
 
 pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
-    let config = args.run.check().map_err(usage)?;
+    let config = args.run.check()?;
     if let Source::Watch(client, _) = &config.source {
         return check_watch(&config, client, &args.verb);
     }

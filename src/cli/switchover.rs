@@ -157,12 +157,11 @@ pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
 }
 
 fn options(args: Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let min_version = args.standby.min_version();
     Ok(Clusters {
-        standby: args.standby.check().map_err(usage)?,
+        standby: args.standby.check()?,
         stream: args.stream.name,
-        primary: args.primary.check(min_version).map_err(usage)?,
+        primary: args.primary.check(min_version)?,
         remains,
         force,
     })

@@ -7,7 +7,6 @@ use super::{Common, show};
 use crate::cli::ask::is_confirmed;
 use crate::cli::report;
 use crate::client::aloud;
-use crate::config;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::back::{Found, Options, Report, Surplus};
@@ -17,15 +16,14 @@ use crate::switchover::steps::{Done, Steps};
 const SHOWN: usize = 10;
 
 pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
-    let usage = |error: config::ConfigError| Fatal::new(Exit::Usage, error);
     let min_version = args.standby.min_version();
-    let primary = args.primary.check(min_version).map_err(usage)?;
+    let primary = args.primary.check(min_version)?;
     let missing = || {
         let message = "--primary-endpoints is missing: the cluster that clients use now";
         Fatal::new(Exit::Usage, message)
     };
     let options = Options {
-        standby: args.standby.check().map_err(usage)?,
+        standby: args.standby.check()?,
         primary: primary.ok_or_else(missing)?,
         stream: args.stream.name,
         folder,

@@ -93,7 +93,8 @@ impl<'a> Scene<'a> {
         ensure!(shown.contains(release), "{shown}");
 
         let shown = self.run("etcdctl endpoint status -w json", &[]).await?;
-        let json = shown.find("[{").map(|at| &shown[at..]);
+        // On a busy host etcdctl logs warnings before and after it.
+        let json = shown.find("[{").and_then(|at| shown[at..].lines().next());
         let json: Value = serde_json::from_str(json.with_context(|| shown.clone())?)?;
         let id = json[0]["Status"]["header"]["cluster_id"].as_u64();
         ensure!(id == Some(self.cluster.cluster_id().await?), "{shown}");
