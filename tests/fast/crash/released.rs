@@ -14,7 +14,7 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
 use etcd_syncer::replay::offline::{MemberDir, Recovery};
-use etcd_syncer::replica::{Revisions, resync};
+use etcd_syncer::replica::{Revisions, Wanted, known, resync};
 use etcd_syncer::switchover::opening;
 use tokio::time::sleep;
 
@@ -28,6 +28,7 @@ use crate::fast::requests::{log, put};
 const WITH_LEASES: &str = "released/61993ad/stored";
 const LEASELESS: &str = "released/39c31c0/stored";
 const EXACT: &str = "format-5";
+const ONE_RECORD: &str = "format-6";
 
 fn bytes(hex: &str) -> Bytes {
     let pairs = hex.as_bytes().chunks(2);
@@ -243,6 +244,8 @@ async fn a_promotion_is_finished_from_every_step() {
         assert_eq!(standby.leases, opened.state().leases, "{phase}");
         let leases = ["a", "b", "c", "i"].map(|key| standby.keys[key.as_bytes()].lease.0);
         assert_eq!(leases, [2, 2, 1, 0], "{phase}");
+        let is_separate = standby.keys.contains_key(&reserved::promotion_key(STREAM));
+        assert_eq!(is_separate, phase == "promotion-open", "{phase}");
         drop(standby);
         assert_eq!(promotion::begun(&way).unwrap().step, Step::Open, "{phase}");
     }
@@ -272,7 +275,9 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
             let file = Path::new(&folder).join(format!("{phase}.txt"));
             std::fs::write(file, text_of(&way.keys)).unwrap();
         }
-        for way in [&way, &Way::new(stored(EXACT, phase), Counted::Writes, [])] {
+        let [five, six] =
+            [EXACT, ONE_RECORD].map(|format| Way::new(stored(format, phase), Counted::Writes, []));
+        for way in [&way, &five, &six] {
             promotion::promote_after(way, frozen).await.unwrap();
             let record = promotion::begun(way).unwrap();
             let merged = record.checkpoint.merged.unwrap();
@@ -281,6 +286,27 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
                 (2, 511, 30),
                 "{phase}"
             );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_streams_of_a_watch_and_of_zookeeper_open_whole() {
+    let mut standby = stored(ONE_RECORD, "sources");
+    for (stream, source, keys, leases) in [
+        ("watch", "Watch", ["/a", "/b"], 1),
+        ("zk", "ZooKeeper", ["/dubbo", "/dubbo/p"], 0),
+    ] {
+        let found = known(&mut standby, stream, Wanted::Everything)
+            .await
+            .unwrap();
+        let (checkpoint, state) = (found.checkpoint, found.state);
+        assert!(format!("{:?}", checkpoint.source).starts_with(source));
+        assert!(checkpoint.scope.mode.is_shared() && checkpoint.is_whole());
+        assert_eq!((state.keys().len(), state.leases().len()), (2, leases));
+        for key in keys.map(str::as_bytes) {
+            let digest = state.digest_key().digest(&standby.state().keys[key].value);
+            assert_eq!(state.key(key).unwrap().digest, digest);
         }
     }
 }
