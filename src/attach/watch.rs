@@ -71,6 +71,19 @@ async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Res
     let (used_bytes, members) = sizes
         .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
         .unwrap_or_default();
+    check_learners(config, &members, report);
+    host::check(config, used_bytes, report);
+    let primary = Primary {
+        cluster: watched.id,
+        members,
+        us: None,
+        voters: Vec::new(),
+    };
+    Box::pin(standby::check(config, &primary, used_bytes, report)).await;
+    Ok(())
+}
+
+fn check_learners(config: &Config, members: &[Member], report: &mut Report<'_>) {
     for learner in members
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty())
@@ -86,15 +99,6 @@ async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Res
             Some(remedy),
         );
     }
-    host::check(config, used_bytes, report);
-    let primary = Primary {
-        cluster: watched.id,
-        members,
-        us: None,
-        voters: Vec::new(),
-    };
-    Box::pin(standby::check(config, &primary, used_bytes, report)).await;
-    Ok(())
 }
 
 /// Refuses a learner for the embedded etcd of k3s and RKE2. A copy of one has its keys, too, but

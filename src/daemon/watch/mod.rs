@@ -201,7 +201,8 @@ impl Stream<'_> {
         let (end, interruption) = tokio::select! {
             end = &mut following => (end, None),
             why = Box::pin(follower.run(reader, users)) => {
-                self.primary.progress.send_modify(|progress| progress.error = Some(why.to_string()));
+                let error = Some(why.to_string());
+                self.primary.progress.send_modify(|progress| progress.error = error);
                 (following.await, Some(why))
             }
         };
