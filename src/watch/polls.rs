@@ -21,6 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
 const AUDIT_PAGE_KEYS: usize = 1_000;
 const AUDIT_PAUSE: Duration = Duration::from_millis(250);
+const NOT_LISTED: &str =
+    "leases without keys are not replicated: the primary does not list them for --primary-user";
 
 /// A warning, if a part could not be had.
 type Polled = Result<Option<String>, Interruption>;
@@ -137,9 +139,9 @@ impl Follower<'_> {
         self.verified().await;
         primary.check_history().await?;
         let (listed, warning) = match primary.cluster.leases().await {
-Err(Failure::Refused(_)) => (Vec::new(), Some("leases without keys are not replicated: the primary does not list them for --primary-user".to_owned())),
-listed => (listed?, None),
-};
+            Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.to_owned())),
+            listed => (listed?, None),
+        };
         let asked = leases::to_poll(&self.mirror().state, &listed);
         let ttls = primary.cluster.granted_ttls(asked).await?;
         self.send_polled(|state| leases::polled(state, ttls)).await;

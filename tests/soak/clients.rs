@@ -90,6 +90,12 @@ async fn switched(
     };
     let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;
     let mut syncer = attach(&primary, &standby, &[history]).await?;
+    // The clients begin after the first revisions, which are merged and will be compacted.
+    let mut client = primary.client().await?;
+    for number in 0..20 {
+        client.put(format!("first/{number}"), "", None).await?;
+    }
+    wait_for_all(&primary, &mut syncer).await?;
     let mut clients = Clients::start(&primary, &standby, 10).await?;
     clients.ask(BURST).await?;
     wait_for_all(&primary, &mut syncer).await?;
