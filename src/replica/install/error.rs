@@ -41,8 +41,8 @@ pub enum InstallError {
     },
     /// The primary wrote otherwise what it had written before.
     #[error(
-        "the snapshot has {key} as written at revision {revision}, and the standby, which holds the \
-         primary up to revision {held}, does not: the primary was restored from a backup, or old files \
+        "the snapshot differs in {key} as written at revision {revision} from the standby, which holds the \
+         primary up to revision {held}: the primary was restored from a backup, or old files \
          were put back; the standby stays as it is, as it may hold the only copy of what was lost; \
          `etcd-syncer resync` makes it the copy of the new history"
     )]

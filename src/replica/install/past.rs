@@ -4,12 +4,16 @@
 //! snapshot has of revisions that the standby holds, the standby must have, too. Our own keys are
 //! left out: a primary that was a standby before has some, and they never come over.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use itertools::{EitherOrBoth, merge_join_by};
 
 use crate::etcd::ids::Revision;
 use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
 use crate::pipeline::scope::Scope;
-use crate::snapshot::{LiveKey, LiveKeys};
+use crate::snapshot::bbolt::PageSource;
+use crate::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 
 /// The first key that the snapshot has as it was by revision `held`, and `before`, of which that is
 /// the revision, has not. Only keys in `known` count.
@@ -29,6 +33,36 @@ pub(super) fn contradiction(
         !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)
     });
     found.map(|(live, _)| (Bytes::copy_from_slice(live.key), live.modified))
+}
+
+/// The first key of `before` that the snapshot has not deleted, but never had: its history has the
+/// revision that wrote the key, without the key.
+pub(super) fn never_written(
+    source: &impl PageSource,
+    snapshot: &Contents,
+    before: &PrimaryState,
+    known: &Scope,
+) -> Result<Option<(Bytes, Revision)>, DatabaseError> {
+    // Revision 1 writes no key.
+    let history = snapshot.compaction.revision().0.max(1) + 1..=snapshot.revision.0;
+    let pairs = merge_join_by(before.keys(), snapshot.keys.iter(), |(key, _), live| {
+        (*key).cmp(live.key)
+    });
+    let mut gone: BTreeMap<Bytes, Revision> = pairs
+        .filter_map(EitherOrBoth::just_left)
+        .filter(|(key, meta)| history.contains(&meta.modified.0) && known.contains(key))
+        .map(|(key, meta)| (Bytes::copy_from_slice(key), meta.modified))
+        .collect();
+    if let Some(first) = gone.values().min().copied() {
+        snapshot::revisions(source, Revision(first.0 - 1), |made| {
+            for key in made.keys.keys() {
+                if gone.get(key) == Some(&made.revision) {
+                    gone.remove(key);
+                }
+            }
+        })?;
+    }
+    Ok(gone.pop_first())
 }
 
 fn is_same(meta: &KeyMeta, live: &LiveKey<'_>) -> bool {

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::diff::{Diff, Tally, rest};
 use super::error::InstallError;
-use super::past::contradiction;
+use super::past::{contradiction, never_written};
 use super::revisions;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::plan::{Origin, Update};
@@ -174,13 +174,12 @@ fn check(
         return Ok(());
     }
     let digests = snapshot::digests(source, &contents.keys, known.before.digest_key())?;
-    match contradiction(
-        &contents.keys,
-        &digests,
-        &known.before,
-        held,
-        &known.ledger_scope,
-    ) {
+    let (before, scope) = (&known.before, &known.ledger_scope);
+    let mut found = contradiction(&contents.keys, &digests, before, held, scope);
+    if found.is_none() {
+        found = never_written(source, contents, before, scope)?;
+    }
+    match found {
         None => Ok(()),
         Some((key, revision)) => Err(InstallError::Rewritten {
             key: ShownKey(key),

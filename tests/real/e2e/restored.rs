@@ -183,7 +183,7 @@ async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
 async fn a_primary_that_wrote_on_since_its_files_were_put_back_halts_it() -> Result<()> {
     let entry = "has another entry of term";
     // It no longer has the entries that would show it.
-    let snapshot = "the snapshot has \"lost/0\" as written at revision";
+    let snapshot = "the snapshot differs in \"lost/0\" as written at revision";
     tokio::try_join!(
         written_on(Version::V3_6, false, 40, entry),
         written_on(Version::V3_5, true, 40, entry),
