@@ -51,6 +51,8 @@ pub async fn drill(
     let snapshot = folder.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
     let standby = clusters.standby.connect(Role::STANDBY).await?;
+    // On the copy a refusal would look like a slow start.
+    clusters.record(&mut clusters.standby.open()).await?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {
