@@ -106,8 +106,8 @@ async fn a_standby_that_is_not_ours_is_left_alone() -> Result<()> {
     let ours = format!("{cluster:x}");
     let mut newer = checkpoint(cluster, us, 0).encode();
     // The first field is the format.
-    ensure!(newer[..2] == [8, 5], "{newer:?}");
-    newer[1] = 6;
+    ensure!(newer[..2] == [8, 6], "{newer:?}");
+    newer[1] = 7;
     for (stored, code, words) in [
         (
             checkpoint(0xabc, us, 9).encode(),
@@ -115,7 +115,7 @@ async fn a_standby_that_is_not_ours_is_left_alone() -> Result<()> {
             &["cluster abc", &ours, "name the right primary"][..],
         ),
         (b"garbage".to_vec(), 15, &["does not decode", "damaged"]),
-        (newer, 15, &["has format 6", "reads formats 3 to 5"]),
+        (newer, 15, &["has format 7", "reads formats 3 to 6"]),
     ] {
         store_checkpoint(&mut client, stored).await?;
         let (before, _) = read_keys(&client).await?;

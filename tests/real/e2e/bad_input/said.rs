@@ -115,7 +115,8 @@ async fn a_stream_of_another_name() -> Result<()> {
     let said = String::from_utf8(output.stderr)?;
     let expected = "stream \"test\" writes to the same keys of the standby (every key) as stream \
                     \"default\" is to: did you mean `--stream test`? If not, give them scopes that do \
-                    not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix). Only if no \
+                    not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix), or begin \
+                    each stream from etcd with --shared. Only if no \
                     process runs with `--stream test` any more (it wrote last at ";
     let delete = format!("`etcdctl --endpoints={url} del --prefix -- -etcd-syncer-meta-/test/`");
     for words in [expected, &delete] {
