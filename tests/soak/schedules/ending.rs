@@ -13,23 +13,26 @@ use crate::harness::{Stored, eventually, report};
 
 impl Stage {
     pub(super) async fn end(&mut self, ending: Ending) -> Result<()> {
-        let report = match ending {
-            Ending::Switch => self.open("switch").await?,
-            Ending::Promote => {
-                let mut members = 0..self.setup.primary_members;
-                members
-                    .clone()
-                    .try_for_each(|member| self.primary.kill(member))?;
-                let report = self.open("promote").await?;
-                // Its history is the reference.
-                members.try_for_each(|member| self.primary.spawn(member))?;
-                report
-            }
+        let (verb, lost) = match ending {
+            Ending::Switch => ("switch", 0),
+            Ending::Promote => ("promote", self.setup.primary_members),
         };
+        (0..lost).try_for_each(|member| self.primary.kill(member))?;
+        let report = self.open(verb).await?;
+        self.recorders
+            .move_to(&self.standby, &report, lost > 0)
+            .await?;
+        // The primary's history is the reference.
+        (0..lost).try_for_each(|member| self.primary.spawn(member))?;
         self.stop_tasks().await?;
         self.primary_history.update(&self.primary).await?;
         let judged = self.judge(ending, &report).await;
         judged.with_context(|| report.to_string())?;
+        let verdict = self.recorders.verdict().await?;
+        ensure!(verdict.violations.is_empty(), "{verdict:?} after {report}");
+        for (kind, count) in verdict.counts {
+            self.tally.add(format!("recorded: {kind}"), count);
+        }
         self.tally.add(
             format!("ending: {ending:?}, clients {}", report["clients"]),
             1,
@@ -58,9 +61,10 @@ impl Stage {
             Ending::Promote => self.equal_at.load(Ordering::Relaxed),
         };
         ensure!(revision >= due, "revisions up to {due} are lost");
+        let opened = report["standby_revision"].as_i64().context("no revision")?;
         let client = self.standby.client().await?;
         let reading = eventually("the standby answers", PATIENCE, async || {
-            keys_at(&client, 0).await
+            keys_at(&client, opened).await
         });
         let (wanted, (found, _)) = (self.primary_history.keys_at(revision), reading.await?);
         let is_same = report["clients"] == "same";

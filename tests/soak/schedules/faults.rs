@@ -107,6 +107,7 @@ impl Stage {
         let mut client = self.primary.client().await?;
         eventually("the primary is compacted", PATIENCE, async || {
             self.primary_history.update(&self.primary).await?;
+            self.recorders.archive().await?;
             client.compact(self.primary_history.last, None).await?;
             Ok(())
         })

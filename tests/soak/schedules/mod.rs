@@ -1,5 +1,6 @@
 //! Faults by schedule: a seed draws two clusters, one or two syncers, rounds of combined faults,
-//! and a `switch` or a `promote` at the end. Needs root, for a tmpfs, and libfaketime.
+//! and a `switch` or a `promote` at the end. The judge's clients record throughout.
+//! Needs root, for a tmpfs, and libfaketime.
 //!
 //! Each release plays new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays one
 //! schedule: the same faults and requests, though not the same interleaving.

@@ -44,10 +44,11 @@ pub(super) async fn checkpoint(standby: &Client) -> Result<(Checkpoint, i64)> {
     Ok((Checkpoint::decode(record.value())?, revision))
 }
 
-/// The workload's keys at a revision, and the cluster's latest revision.
+/// The clients' keys at a revision, and the cluster's latest revision.
 pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64)> {
-    let options = GetOptions::new().with_prefix().with_revision(revision);
-    let answer = client.kv_client().get("work/", Some(options)).await?;
+    let options = GetOptions::new().with_from_key().with_revision(revision);
+    // The syncer's keys sort before letters.
+    let answer = client.kv_client().get("a", Some(options)).await?;
     let keys = answer
         .kvs()
         .iter()

@@ -17,6 +17,7 @@ use super::plan::{Schedule, Setup, Side};
 use crate::harness::{
     Cluster, Counters, Fatal, STREAM, Syncer, Version, Workload, eventually, http_get,
 };
+use crate::judge::Clients;
 use crate::proxy::{Proxies, Route};
 
 /// For any recovery, on a busy machine.
@@ -28,6 +29,7 @@ const KEPT_BY_3_4: usize = 5_000;
 
 pub(super) struct Stage {
     clients: JoinSet<Result<Counters>>,
+    pub(super) recorders: Clients,
     monitors: JoinSet<Result<()>>,
     // Dropped in this order: processes before their disks.
     pub(super) syncers: Vec<Syncer>,
@@ -71,6 +73,7 @@ impl Stage {
         let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
         let mut stage = Self {
             clients: JoinSet::new(),
+            recorders: Clients::connect(&primary, version).await?,
             monitors: JoinSet::new(),
             syncers: Vec::new(),
             hosts: Vec::new(),
@@ -91,6 +94,7 @@ impl Stage {
             .pause(CLIENT_PAUSE)
             .run_on(stage.primary.client_endpoints());
         stage.clients.spawn(load);
+        stage.recorders.begin().await?;
         stage.seed_standby().await?;
         if setup.cuts_log && version == Version::V3_4 && setup.primary_members == 1 {
             // No round is long enough for a snapshot on 3.4, so the stream begins with one.

@@ -8,17 +8,18 @@ import (
 type violation string
 
 const (
-	lostWrite        violation = "lost write"
-	lowerRevision    violation = "lower revision"
-	staleRead        violation = "stale read"
-	wrongOldRead     violation = "wrong read at an old revision"
-	otherModRevision violation = "other mod revision in an old read"
-	notLinearizable  violation = "not linearizable"
-	undecided        violation = "linearizability undecided"
-	missedEvent      violation = "missed event"
-	repeatedEvent    violation = "repeated event"
-	inventedEvent    violation = "invented event"
-	reorderedEvent   violation = "reordered event"
+	lostWrite         violation = "lost write"
+	lowerRevision     violation = "lower revision"
+	staleRead         violation = "stale read"
+	wrongOldRead      violation = "wrong read at an old revision"
+	otherModRevision  violation = "other mod revision in an old read"
+	notLinearizable   violation = "not linearizable"
+	undecided         violation = "linearizability undecided"
+	missedEvent       violation = "missed event"
+	missedFirstDelete violation = "missed delete in the first revision"
+	repeatedEvent     violation = "repeated event"
+	inventedEvent     violation = "invented event"
+	reorderedEvent    violation = "reordered event"
 )
 
 type finding struct {
@@ -128,7 +129,11 @@ func (v *verdict) checkWatch(h *history, w watch) {
 	}
 	for _, c := range h.between(w.from, last) {
 		if !received[c.event] {
-			v.add(missedEvent, "watch from %d: %v", w.from, c.event)
+			kind := missedEvent
+			if c.value == "" && c.revision == w.from {
+				kind = missedFirstDelete
+			}
+			v.add(kind, "watch from %d: %v", w.from, c.event)
 		}
 		delete(received, c.event)
 	}

@@ -60,7 +60,7 @@ func follow(ctx context.Context, client *clientv3.Client, from int64, end string
 	return []watch{w}
 }
 
-// periodAfter reads the changes after a revision from a cluster that gets no more writes.
+// periodAfter reads the changes after a revision, at least up to the current one.
 func periodAfter(ctx context.Context, address string, revision int64) (period, error) {
 	client, err := connect(address)
 	if err != nil {
@@ -87,5 +87,6 @@ func periodAfter(ctx context.Context, address string, revision int64) (period, e
 			p.events, revision = append(p.events, eventOf(e.Kv)), e.Kv.ModRevision
 		}
 	}
+	p.last = max(p.last, revision)
 	return p, nil
 }

@@ -7,6 +7,7 @@
 //
 //	begin                   start the clients, at some 80 requests a second
 //	burst DURATION          run them at full speed for so long (optional)
+//	archive                 read the primary's history so far, before a compaction (optional)
 //	move STANDBY [REVISION] move them; a promotion has reported the writes after REVISION as lost
 //	verdict                 stop them and check the record; both clusters must answer
 //
@@ -67,6 +68,8 @@ func execute(s *session, line string) (any, error) {
 		}
 		s.traffic.burst(duration)
 		return "done", nil
+	case verb == "archive" && running:
+		return "done", s.archive()
 	case verb == "move" && running:
 		standby, revision, lossy := strings.Cut(argument, " ")
 		if !lossy {

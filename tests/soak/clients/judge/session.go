@@ -34,6 +34,7 @@ type round struct {
 	watching    context.Context
 	stopWatches context.CancelFunc
 	end         string // The value for endKey.
+	before      period // As far as it was archived.
 	standby     string
 	opened      read
 	kept        int64
@@ -62,6 +63,18 @@ func (s *session) startWatch(from int64) {
 	result := make(chan []watch, 1)
 	s.watches = append(s.watches, result)
 	go func() { result <- follow(s.watching, s.client, from, s.end) }()
+}
+
+// archive reads on in the primary's history.
+func (s *session) archive() error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	more, err := periodAfter(ctx, s.primary, max(s.before.last, s.history.revision))
+	if err != nil {
+		return err
+	}
+	s.before = period{append(s.before.events, more.events...), more.last}
+	return nil
 }
 
 func (s *session) move(standby string, kept int64) error {
@@ -96,12 +109,12 @@ func (s *session) verdict() (verdict, error) {
 	if err := s.traffic.write(ctx, write{key: endKey, value: s.end}); err != nil {
 		return verdict{}, err
 	}
-	r := &s.traffic.record
-	r.opened, r.kept = s.opened, s.kept
-	var err error
-	if r.before, err = periodAfter(ctx, s.primary, s.history.revision); err != nil {
+	err := s.archive()
+	if err != nil {
 		return verdict{}, err
 	}
+	r := &s.traffic.record
+	r.before, r.opened, r.kept = s.before, s.opened, s.kept
 	if r.after, err = periodAfter(ctx, s.standby, s.opened.revision); err != nil {
 		return verdict{}, err
 	}

@@ -1,0 +1,111 @@
+//! Drives the Go program in `clients/judge/`, and holds its verdict to the report of a move.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::harness::{Cluster, Version};
+use crate::program::Program;
+
+pub(super) const JUDGE: &str = "clients/judge";
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Verdict {
+    pub(crate) violations: BTreeMap<String, Finding>,
+    /// Requests and events by kind, and findings that the documents announce.
+    #[serde(flatten)]
+    pub(crate) counts: BTreeMap<String, usize>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Finding {
+    pub(super) count: usize,
+    #[allow(dead_code, reason = "printed when a test fails")]
+    example: String,
+}
+
+impl Verdict {
+    fn excuse(&mut self, kind: &str) {
+        let found = self.violations.remove_entry(kind);
+        self.counts
+            .extend(found.map(|(kind, finding)| (kind, finding.count)));
+    }
+}
+
+pub(crate) struct Clients {
+    program: Program,
+    version: Version,
+    /// A move has reported merged revisions, and so announced other mod revisions.
+    has_merged: bool,
+    /// A cluster was compacted since the last verdict: by the test, or by a move that reported it.
+    is_compacted: bool,
+}
+
+impl Clients {
+    pub(crate) async fn connect(primary: &Cluster, version: Version) -> Result<Self> {
+        Ok(Self {
+            program: Program::start(JUDGE, &[primary.client_address(0)?]).await?,
+            version,
+            has_merged: false,
+            is_compacted: false,
+        })
+    }
+
+    pub(crate) async fn begin(&mut self) -> Result<()> {
+        self.program.ask("begin").await.map(drop)
+    }
+
+    pub(super) async fn burst(&mut self) -> Result<()> {
+        self.program.ask("burst 10s").await.map(drop)
+    }
+
+    /// Reads the primary's history, so that it can be compacted.
+    pub(crate) async fn archive(&mut self) -> Result<()> {
+        self.is_compacted = true;
+        self.program.ask("archive").await.map(drop)
+    }
+
+    /// With `may_lose`, writes after the report's revision need not be in the standby.
+    pub(crate) async fn move_to(
+        &mut self,
+        standby: &Cluster,
+        report: &Value,
+        may_lose: bool,
+    ) -> Result<()> {
+        let mut order = format!("move {}", standby.client_address(0)?);
+        if may_lose {
+            order += &format!(" {}", report["revision"]);
+        }
+        let says = |word| {
+            report["clients"]
+                .as_str()
+                .is_some_and(|said| said.starts_with(word))
+        };
+        self.has_merged |= says("merged");
+        self.is_compacted |= !says("same");
+        self.program.ask(&order).await.map(drop)
+    }
+
+    /// Stops the clients. Both clusters must answer.
+    pub(crate) async fn verdict(&mut self) -> Result<Verdict> {
+        let mut verdict: Verdict = serde_json::from_value(self.program.ask("verdict").await?)?;
+        if self.has_merged {
+            verdict.excuse("other mod revision in an old read");
+        }
+        let count = verdict.counts["compacted_watches"];
+        if !std::mem::take(&mut self.is_compacted) && count > 0 {
+            let example = "the report says that watches go on".to_owned();
+            verdict.violations.insert(
+                "unannounced compaction".to_owned(),
+                Finding { count, example },
+            );
+        }
+        // Etcd 3.4.23 drops the deletes of its compact revision.
+        if self.version == Version::V3_4 && count > 0 {
+            verdict.excuse("missed delete in the first revision");
+        }
+        Ok(verdict)
+    }
+}
