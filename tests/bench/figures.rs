@@ -16,8 +16,8 @@ pub(crate) struct Figures {
     /// The means of each tool's phases; of times to wait and of memory, the largest.
     pub(crate) mean: Vec<Follow>,
     pub(crate) ceiling: Vec<Ceiling>,
-    /// None if no load was followed.
-    pub(crate) verdict: Option<Verdict>,
+    /// Empty if no load was followed.
+    pub(crate) verdicts: Vec<Verdict>,
     pub(crate) took_seconds: f64,
 }
 
@@ -88,6 +88,7 @@ pub(crate) struct Ceiling {
 /// primary's full rate, whichever is less.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verdict {
+    pub(crate) tool: Kind,
     pub(crate) syncer: f64,
     pub(crate) mirror: f64,
     pub(crate) times_mirror: f64,
@@ -109,20 +110,21 @@ pub(crate) const TOLERANCE: f64 = 0.01;
 ///
 /// # Errors
 /// If a tool was not measured.
-pub(crate) fn judge(phases: &[Follow]) -> Result<Verdict> {
+pub(crate) fn judge(tool: Kind, phases: &[Follow]) -> Result<Verdict> {
     let rate = |kind, rate: fn(&Follow) -> f64| {
         let of_kind = phases.iter().filter(|phase| phase.tool == kind);
         mean(of_kind.map(rate)).context("a tool was not measured")
     };
     let standby = |phase: &Follow| phase.standby_writes_per_second;
     let primary = |phase: &Follow| phase.primary_writes_per_second;
-    let (syncer, mirror) = (rate(Kind::Syncer, standby)?, rate(Kind::Mirror, standby)?);
-    let (meanwhile, alone) = (rate(Kind::Syncer, primary)?, rate(Kind::None, primary)?);
+    let (syncer, mirror) = (rate(tool, standby)?, rate(Kind::Mirror, standby)?);
+    let (meanwhile, alone) = (rate(tool, primary)?, rate(Kind::None, primary)?);
     let reached = |full: f64| {
         let wanted = (TIMES_MIRROR * mirror).min(full);
         syncer >= wanted * (1.0 - TOLERANCE)
     };
     Ok(Verdict {
+        tool,
         syncer,
         mirror,
         times_mirror: syncer / mirror,

@@ -27,7 +27,7 @@ pub(crate) async fn run(setup: &Setup, kind: Kind) -> Result<Follow> {
     let (primary, standby) = (setup.primary(Log::Whole), setup.standby());
     let secured = |builder: ClusterBuilder| match kind {
         Kind::Secured => builder.secured(Login::Certificates),
-        Kind::None | Kind::Syncer | Kind::Watch | Kind::Mirror => builder,
+        Kind::None | Kind::Syncer | Kind::Any | Kind::Watch | Kind::Mirror => builder,
     };
     let (mut primary, mut standby) =
         tokio::try_join!(secured(primary).start(), secured(standby).start())?;
@@ -42,7 +42,7 @@ pub(crate) async fn run(setup: &Setup, kind: Kind) -> Result<Follow> {
     let before = Reading::take(&mut tool, &mut primary, &mut standby).await?;
     let markers = match kind {
         Kind::None => None,
-        Kind::Syncer | Kind::Watch | Kind::Secured | Kind::Mirror => {
+        Kind::Syncer | Kind::Any | Kind::Watch | Kind::Secured | Kind::Mirror => {
             Some(Box::pin(Markers::start(from.clone(), to.clone())).await?)
         }
     };
@@ -55,7 +55,7 @@ pub(crate) async fn run(setup: &Setup, kind: Kind) -> Result<Follow> {
     from.kv_client().put(LAST, "", None).await?;
     let caught_up = match kind {
         Kind::None => None,
-        Kind::Syncer | Kind::Watch | Kind::Secured | Kind::Mirror => {
+        Kind::Syncer | Kind::Any | Kind::Watch | Kind::Secured | Kind::Mirror => {
             load::wait_for(&to, LAST, setup.drain_cap).await?
         }
     };

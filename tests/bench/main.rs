@@ -5,7 +5,8 @@
 //! 1. **Copy.** One primary is filled with keys and has cut its log. Each tool in turn, the other one
 //!    not running, then copies that same primary into an empty standby of its own: this program by
 //!    a snapshot, make-mirror by reads of the keyspace.
-//! 2. **Follow.** Rounds of four phases: no tool, the learner, the watch, make-mirror; every second round in
+//! 2. **Follow.** Rounds of five phases: no tool, the learner with the primary's revisions and with
+//!    any, the watch, make-mirror; every second round in
 //!    the reverse order, so that a machine that gets slower or faster favours nobody. Each phase has
 //!    a new primary and a new standby of the same settings (in the phase without a tool the standby
 //!    idles), and the same writers put new keys at full speed for the same time. New keys each time,
@@ -85,11 +86,14 @@ async fn run(args: &Args) -> Result<()> {
             follow.push(Box::pin(follow::run(&setup, kind)).await?);
         }
     }
-    let (ceiling, verdict) = match follow.as_slice() {
-        [] => (Vec::new(), None),
+    let (ceiling, verdicts) = match follow.as_slice() {
+        [] => (Vec::new(), Vec::new()),
         follow => (
             Box::pin(ceiling::run(&setup)).await?,
-            Some(figures::judge(follow)?),
+            vec![
+                figures::judge(Kind::Syncer, follow)?,
+                figures::judge(Kind::Any, follow)?,
+            ],
         ),
     };
     let figures = Figures {
@@ -102,7 +106,7 @@ async fn run(args: &Args) -> Result<()> {
             .collect(),
         follow,
         ceiling,
-        verdict,
+        verdicts,
         took_seconds: started.elapsed().as_secs_f64(),
     };
     println!("{}", report::table(&figures));

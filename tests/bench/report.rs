@@ -33,9 +33,11 @@ pub(crate) fn conditions(conditions: &Conditions) -> String {
 pub(crate) fn table(figures: &Figures) -> String {
     let mut text = format!("\n{}\n", conditions(&figures.conditions));
     copies(&mut text, figures);
-    if let Some(judged) = &figures.verdict {
+    if !figures.follow.is_empty() {
         follows(&mut text, figures);
         ceilings(&mut text, figures);
+    }
+    for judged in &figures.verdicts {
         verdict(&mut text, judged);
     }
     line(&mut text, &format!("\ntook {:.0} s", figures.took_seconds));
@@ -80,7 +82,7 @@ fn copies(text: &mut String, figures: &Figures) {
         "keys/s",
         cells(|copy| format!("{:.0}", copy.keys_per_second)),
     );
-    if let [syncer, mirror] = all.as_slice() {
+    if let [syncer, .., mirror] = all.as_slice() {
         let times = syncer.keys_per_second / mirror.keys_per_second;
         row(text, "times make-mirror", [format!("{times:.1}")]);
     }
@@ -203,7 +205,7 @@ fn costs(text: &mut String, all: &[Follow]) {
 fn of_tools(all: &[Follow], show: fn(&Follow) -> String) -> Vec<String> {
     let cell = |phase: &Follow| match phase.tool {
         Kind::None => "-".to_owned(),
-        Kind::Syncer | Kind::Watch | Kind::Secured | Kind::Mirror => show(phase),
+        Kind::Syncer | Kind::Any | Kind::Watch | Kind::Secured | Kind::Mirror => show(phase),
     };
     all.iter().map(cell).collect()
 }
@@ -237,7 +239,10 @@ fn ceilings(text: &mut String, figures: &Figures) {
 
 fn verdict(text: &mut String, verdict: &Verdict) {
     let said = |met| if met { "MET" } else { "NOT MET" };
-    line(text, "\nRatios of the sustained rate of etcd-syncer");
+    line(
+        text,
+        &format!("\nRatios of the sustained rate: {}", verdict.tool.name()),
+    );
     line(
         text,
         &format!("  {:.1} times make-mirror's", verdict.times_mirror),

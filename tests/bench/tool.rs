@@ -14,6 +14,8 @@ use crate::setup::Setup;
 pub(crate) enum Kind {
     None,
     Syncer,
+    /// The same with `--revisions any`.
+    Any,
     /// The same between clusters with TLS and auth.
     Secured,
     /// The same with `--source watch`.
@@ -22,9 +24,10 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::None,
         Self::Syncer,
+        Self::Any,
         Self::Secured,
         Self::Watch,
         Self::Mirror,
@@ -34,6 +37,7 @@ impl Kind {
         match self {
             Self::None => "no tool",
             Self::Syncer => "etcd-syncer",
+            Self::Any => "any revisions",
             Self::Secured => "same with TLS",
             Self::Watch => "same by watch",
             Self::Mirror => "make-mirror",
@@ -80,9 +84,10 @@ impl Tool {
     ) -> Result<Self> {
         match kind {
             Kind::None => Ok(Self::None),
-            Kind::Syncer | Kind::Secured => {
+            Kind::Syncer | Kind::Any | Kind::Secured => {
                 let args = setup.conditions.syncer_args.iter().cloned();
-                let builder = Syncer::builder(primary, standby)?.args(args);
+                let any = (kind == Kind::Any).then_some("--revisions=any");
+                let builder = Syncer::builder(primary, standby)?.args(args).args(any);
                 primary.add_learner(&builder.peer_url()).await?;
                 Ok(Self::Syncer(Box::new(builder.spawn()?)))
             }
