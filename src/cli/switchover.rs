@@ -327,6 +327,12 @@ fn describe_missing(known: &Known, remains: &Remains, out: &mut impl Write) -> i
              lacked role root, THE STANDBY OPENS WITHOUT THE PRIMARY'S USERS AND AUTH"
         )?;
     }
+    if let Some(backlog) = known.backlog() {
+        writeln!(
+            out,
+            "backlog  the syncer had about {backlog} more entries. If it still runs, it writes them first"
+        )?;
+    }
     let keeps_out = |answer: &Answer| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
@@ -390,6 +396,12 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             counted(missing, "entry")
         )?;
     }
+    if let Some(lost) = report.lost_backlog {
+        writeln!(
+            out,
+            "It lacks about {lost} entries that the syncer had received and not written."
+        )?;
+    }
     if report.leases.missing > 0 {
         writeln!(
             out,
@@ -434,6 +446,13 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "\nWhat clients must do:")?;
     for line in report.clients.lines() {
         writeln!(out, "- {line}")?;
+    }
+    if let Some(revision) = report.told_up_to {
+        writeln!(
+            out,
+            "- if the primary got beyond revision {revision}, as it can while no syncer runs, RESTART \
+             EVERY CLIENT: a watch from there is not told, and misses events"
+        )?;
     }
     Ok(())
 }

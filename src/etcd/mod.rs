@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod base64;
 pub mod channel;
+mod codec;
 pub mod commands;
 pub mod fingerprint;
 pub mod ids;

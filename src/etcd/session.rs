@@ -13,6 +13,7 @@
 //! etcd `server/auth/simple_token.go`: a simple token lives for `--auth-token-ttl`, counted on each
 //! member from its last use there. `server/auth/jwt.go`: a JWT from when it was made.
 
+use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -24,10 +25,10 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{Service, StdError};
 use tonic::{Code, Status};
-use tonic_prost::ProstCodec;
 use tower::util::BoxCloneSyncService;
 
 use crate::etcd::channel::{ChannelTimeouts, ToEndpoint};
+use crate::etcd::codec::SmallBuffers;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::{Credentials, Secret};
 use crate::tls::Tls;
@@ -252,7 +253,7 @@ impl Connection {
             request.metadata_mut().insert("hasleader", value);
         }
         let path = PathAndQuery::from_static(path);
-        let codec = ProstCodec::<Q, A>::default();
+        let codec = SmallBuffers::<Q, A>(PhantomData);
         Ok(grpc.unary(request, path, codec).await?.into_inner())
     }
 }

@@ -20,7 +20,7 @@ pub enum Alignment {
 
 /// So many entries without a revision wait for the next one. A leader stops after 512 messages that
 /// are not acknowledged.
-pub(super) const RIDING_MAX: usize = 256;
+pub const RIDING_MAX: usize = 256;
 /// And so many bytes, as a leader may send them again and again.
 pub(super) const RIDING_BYTES_MAX: usize = 64 << 10;
 /// How long a change of users waits: a standby that is promoted needs it.

@@ -28,7 +28,7 @@ use plan::{Batch, History, Limits, Planner, Update};
 use resolve::{Change, PrimaryState};
 use scope::Scope;
 
-pub use aligned::Alignment;
+pub use aligned::{Alignment, RIDING_MAX};
 pub use error::PipelineError;
 pub use input::Feed;
 pub use releases::{Answer, Judge, Seen, Span, Started};

@@ -8,7 +8,7 @@
 //! Keys go first and padding after them: until it is made, the standby owes revisions, and goes on
 //! merging. The checkpoint names the merged revisions, and a promotion compacts them away.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::standby::{KeyValue, Standby};
 use super::{Replica, WriteError};
@@ -24,11 +24,6 @@ pub enum Revisions {
     /// Its own, as few as possible.
     Any,
 }
-
-/// Once the backlog is written, revisions are made so many at a time, for so long. New entries
-/// wait for them.
-const PADDED_AT_ONCE: i64 = 256;
-const PADDED_FOR: Duration = Duration::from_millis(200);
 
 /// Revisions made before a key with a lease is created, at its right revision: half a second. If
 /// more are owed, the stream goes on without, and a lock that goes by this key would be lost in a
@@ -124,13 +119,12 @@ impl<S: Standby> Replica<S> {
         }
     }
 
-    /// Makes some of the revisions that are owed.
+    /// Makes some of the revisions that are owed, if there are any.
     pub(super) async fn pay(&mut self) -> Result<(), WriteError> {
-        let began = Instant::now();
-        while self.is_owing() && began.elapsed() < PADDED_FOR {
-            let most = self.at + PADDED_AT_ONCE;
-            self.pad(self.checkpoint.revision.0.min(most)).await?;
-        }
+        let (began, held) = (Instant::now(), self.checkpoint.revision);
+        let count = self.padding.round(held, self.owed().unwrap_or(0).max(0));
+        self.pad(self.at + count).await?;
+        self.padding.note(began.elapsed());
         Ok(())
     }
 

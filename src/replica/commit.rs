@@ -4,6 +4,7 @@
 use std::time::SystemTime;
 
 use super::events::is_exact;
+use super::merging::FEW;
 use super::standby::{Failure, Leases, Link, Standby};
 use super::writer::Written;
 use super::{Replica, WriteError};
@@ -132,6 +133,9 @@ impl<S: Standby + Leases> Replica<S> {
         checkpoint.releases = releases.or(checkpoint.releases);
         for update in batch.updates() {
             checkpoint.advance(update);
+        }
+        if self.pipeline.queued() > FEW {
+            checkpoint.backlog = checkpoint.backlog.max(self.pipeline.queued() as u64);
         }
         checkpoint.batch += 1;
         checkpoint.time = now();

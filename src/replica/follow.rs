@@ -290,6 +290,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let entries = batches.iter().map(|batch| batch.updates().len()).sum();
         self.write(batches, stop).await?;
         self.backlog
+            .merging
             .note(entries, started.elapsed(), self.pipeline.queued());
         Ok(())
     }

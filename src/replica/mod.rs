@@ -37,9 +37,11 @@ pub mod install;
 mod kept;
 mod leased;
 pub mod lock;
+mod merging;
 mod metrics;
 mod moved;
 mod pace;
+mod padding;
 mod promotion;
 mod proof;
 mod record;
@@ -126,6 +128,7 @@ pub struct Replica<S> {
     /// know.
     strayed: usize,
     backlog: backlog::Backlog,
+    padding: padding::Padding,
     /// Lowered if the standby refuses a chain.
     chain_bytes_max: usize,
     ledger: Ledger,

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 /// Writes that are timed before there is an estimate, and the latest ones that count.
 const SAMPLES_MIN: usize = 32;
-const SAMPLES_MAX: usize = 1024;
+const SAMPLES_MAX: usize = 256;
+/// No write counts as more than so many times the median.
+const OUTLIER: u32 = 8;
 
 /// The time for one entry, in each of the latest writes.
 #[derive(Debug, Default)]
@@ -20,14 +22,16 @@ impl Pace {
         self.0.extend(took.checked_div(clamped(entries)));
     }
 
-    /// By the median: a standby that was away for a minute is no slower for that.
+    /// By the mean without outliers: a standby that was away for a minute is no slower for that.
     pub(super) fn time_for(&self, entries: usize) -> Option<Duration> {
         if self.0.len() < SAMPLES_MIN {
             return None;
         }
         let mut times = Vec::from(self.0.clone());
         let (_, median, _) = times.select_nth_unstable(self.0.len() / 2);
-        Some(median.saturating_mul(clamped(entries)))
+        let longest = median.saturating_mul(OUTLIER);
+        let sum: Duration = times.iter().map(|time| longest.min(*time)).sum();
+        Some((sum / clamped(times.len())).saturating_mul(clamped(entries)))
     }
 }
 
@@ -40,11 +44,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_does_not_count_and_a_slower_standby_does() {
+    fn a_pause_counts_little_and_a_slower_standby_fully() {
         let mut pace = Pace::default();
         pace.note(1, Duration::from_secs(60));
         assert_eq!(pace.time_for(10_000), None);
-        for (millis, writes, seconds) in [(4, SAMPLES_MIN, 5), (40, SAMPLES_MAX, 50)] {
+        for (millis, writes, seconds) in [(4, 34, 6), (40, SAMPLES_MAX, 50)] {
             (0..writes).for_each(|_| pace.note(8, Duration::from_millis(millis)));
             assert_eq!(pace.time_for(10_000), Some(Duration::from_secs(seconds)));
         }

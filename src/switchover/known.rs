@@ -4,6 +4,7 @@ use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion};
+use crate::pipeline::RIDING_MAX;
 use crate::replica::standby::{Guard, Leases};
 
 /// What is known before anything is changed.
@@ -24,6 +25,12 @@ impl Known {
         self.missing_after(&self.checkpoint)
     }
 
+    /// Entries that the syncer had received and not written when it last wrote.
+    #[must_use]
+    pub fn backlog(&self) -> Option<u64> {
+        backlog(&self.checkpoint)
+    }
+
     pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
         if self.promotion.is_some() || self.checkpoint.frozen.is_some() {
             return None;
@@ -34,6 +41,12 @@ impl Known {
             .map(|status| status.ahead_of(held).unwrap_or_default());
         ahead.max()
     }
+}
+
+/// None if the entries may all be without effect: those of a frozen primary, or the few that wait
+/// for the next revision.
+pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
+    (held.frozen.is_none() && held.backlog > RIDING_MAX as u64).then_some(held.backlog)
 }
 
 /// What is said of such a standby that is promoted all the same.

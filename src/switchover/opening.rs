@@ -59,7 +59,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     if promoting.record().step != Step::Open {
         // First what takes long: leases run out meanwhile.
         if is_aligned {
-            make_up_for_merged(promoting, is_whole, steps).await?;
+            make_up_for_merged(promoting, seen, steps).await?;
         }
         if !(is_aligned && is_whole) {
             let raising = promoting.raise_revision(seen);
@@ -106,10 +106,10 @@ pub async fn open<S: Standby + Auth + Leases>(
 /// Pads an aligned standby, and writes the keys of its merged revisions again.
 async fn make_up_for_merged<S: Standby>(
     promoting: &mut Promoting<S>,
-    is_whole: bool,
+    seen: i64,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    let touching = promoting.touch_merged(is_whole);
+    let touching = promoting.touch_merged(seen);
     let count = aloud("making up for merged revisions", touching).await?;
     steps.done(format!(
         "the standby has the primary's revisions; wrote {} of merged ones anew, and {} \

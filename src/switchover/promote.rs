@@ -3,7 +3,7 @@
 use super::clusters::Clusters;
 use super::drain::drain;
 use super::hold::keep_leases;
-use super::known::{BETWEEN_STATES, Known, check_room, half_installed};
+use super::known::{BETWEEN_STATES, Known, backlog, check_room, half_installed};
 use super::report::Report;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
@@ -166,7 +166,8 @@ pub(super) async fn take(
 
 fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening::Primary {
     let (revision, is_frozen) = (held.revision.0, held.frozen.is_some());
-    let seen = known.primary.revision().unwrap_or_default().max(revision);
+    let received = revision + i64::from(u32::try_from(held.backlog).unwrap_or(u32::MAX));
+    let seen = known.primary.revision().unwrap_or_default().max(received);
     opening::Primary {
         seen: match is_frozen {
             true => revision,
@@ -185,7 +186,10 @@ pub(super) async fn finish(
     mut steps: Steps<'_>,
 ) -> Result<Report, Fatal> {
     let checkpoint = &promoting.record().checkpoint;
-    let (mut index, frozen) = (checkpoint.index, checkpoint.frozen);
+    let (mut index, frozen) = (
+        RaftIndex(checkpoint.index.0.saturating_add(checkpoint.backlog)),
+        checkpoint.frozen,
+    );
     if checkpoint.is_watched() {
         // Its counter leaves out entries. Each revision took one.
         let least = RaftIndex(checkpoint.revision.0.unsigned_abs());
@@ -223,6 +227,7 @@ pub(super) async fn finish(
         written_at: checkpoint.time,
         brought_over: 0,
         missing_at_least: known.missing_after(checkpoint),
+        lost_backlog: backlog(checkpoint),
         leases: opened.leases,
         users_without_password: promoting.not_carried().iter().cloned().collect(),
         alarms: alarms
@@ -233,6 +238,8 @@ pub(super) async fn finish(
         is_open_to_anybody,
         standby_revision: about.revision,
         clients: opened.clients,
+        // Such a client watches from the next revision, which must be below the compacted one.
+        told_up_to: (frozen.is_none() && record.raised_to > 0).then(|| record.raised_to - 2),
         seconds_without_writes: None,
         steps: steps.into_done(),
     })

@@ -21,6 +21,8 @@ pub struct Report {
     /// Entries that a surviving member knows to be committed and the standby lacks; None if no
     /// member was asked or answered. The real loss may be larger.
     pub missing_at_least: Option<u64>,
+    /// About so many entries were lost with a syncer that had received and not written them.
+    pub lost_backlog: Option<u64>,
     pub leases: Attached,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
@@ -31,6 +33,8 @@ pub struct Report {
     pub is_open_to_anybody: bool,
     pub standby_revision: i64,
     pub clients: Advice,
+    /// After the loss of a primary: clients that have seen no later revision are told "compacted".
+    pub told_up_to: Option<i64>,
     /// From the freeze of the primary until clients can write again; None if it was not frozen.
     pub seconds_without_writes: Option<f64>,
     pub steps: Vec<Done>,

@@ -21,7 +21,7 @@ pub const STREAM: &str = "test";
 
 /// `etcd-syncer` for the stream of the harness, with what lets it into `standby`.
 fn program(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Command> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut command = Command::new(super::syncer::binary());
     command
         .args([subcommand, "--stream", STREAM])
         .args(["--standby-endpoints", &standby.client_endpoints().join(",")]);

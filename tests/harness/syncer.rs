@@ -18,7 +18,10 @@ use super::ports::free_port;
 use super::process::Process;
 use super::source::{Source, watch_variables};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_etcd-syncer");
+/// The build under test.
+pub(super) fn binary() -> String {
+    std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer").to_owned())
+}
 
 /// Where a [`Syncer`] runs.
 #[derive(Clone, Debug)]
@@ -234,7 +237,7 @@ impl Syncer {
             envs.extend(password.map(|word| ("ETCD_SYNCER_STANDBY_PASSWORD".into(), word.into())));
         }
         Ok(SyncerBuilder {
-            program: std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(PROGRAM.to_owned()),
+            program: binary(),
             source: Source::chosen(),
             watch_variables: watch_variables(primary)?,
             primary_peer_urls: primary.peer_urls(),
@@ -280,7 +283,7 @@ impl Syncer {
     /// # Errors
     /// If it can't be killed or run.
     pub fn upgrade(&mut self) -> Result<()> {
-        PROGRAM.clone_into(&mut self.settings.program);
+        self.settings.program = binary();
         self.respawn()
     }
 

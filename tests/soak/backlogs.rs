@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Syncer, Version, attach_seeded, report};
+use crate::harness::{Cluster, META_PREFIX, Syncer, Version, attach_seeded, read_keys, report};
 use load::Until;
 
 #[allow(dead_code, reason = "the benchmark uses more of it")]
@@ -109,17 +110,54 @@ async fn lag_in_a_burst() -> Result<()> {
     Ok(())
 }
 
+/// Puts and deletes of 200 keys by 64 clients for 10 s, with three members on each side.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_leaves_the_same_revisions() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).members(3).start();
+    let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
+    let client = primary.client().await?;
+    client.kv_client().put("first", "", None).await?;
+    let mut syncer = attach_seeded(&primary, &mut standby).await?;
+    let began = Instant::now();
+    let work = async |_| {
+        let mut kv = client.kv_client();
+        while began.elapsed() < Duration::from_secs(10) {
+            let key = format!("k/{}", fastrand::u8(..200));
+            match fastrand::u8(..5) {
+                0 => drop(kv.delete(key, None).await?),
+                _ => drop(kv.put(key, load::value(16), None).await?),
+            }
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..64).map(work)).await?;
+    let (last, wanted) = read_keys(&client).await?;
+    let status = holds(&mut syncer, last).await?;
+    println!(
+        "{last} revisions, all there {:.1?} after the first",
+        began.elapsed()
+    );
+    let (_, mut found) = read_keys(&standby.client().await?).await?;
+    found.retain(|key, _| !key.starts_with(META_PREFIX));
+    ensure!(found == wanted, "{status}");
+    Ok(())
+}
+
 /// The writes of a minute at 2,000 a second; the primary is lost 5 s after the syncer is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promoted_right_after_an_absence() -> Result<()> {
-    for option in [
-        "--exact-replay-max=1h",
-        "--revisions=same",
-        "--revisions=any",
+    for (option, keys) in [
+        ("--exact-replay-max=1h", 10_000),
+        ("--revisions=same", 10_000),
+        ("--revisions=same", 120_000),
+        ("--revisions=any", 120_000),
     ] {
+        println!("120,000 puts of {keys} keys");
         let (mut primary, standby, mut syncer) =
             Box::pin(pair(Version::V3_5, (1, &[]), &[option])).await?;
-        write(&primary, Until::Keys(120_000)).await?;
+        for _ in 0..120_000 / keys {
+            write(&primary, Until::Keys(keys)).await?;
+        }
         let (last, back) = (revision(&primary).await?, Instant::now());
         syncer.respawn()?;
         if option.ends_with("any") {

@@ -143,6 +143,7 @@ impl Checkpoint {
             deletion: self.deletion.as_ref().map(Deletion::encode),
             resync: u32::from(self.resync),
             merged: self.merged.map(Merged::encode),
+            backlog: self.backlog,
             meant_for: self.meant_for.unwrap_or_default(),
         };
         let crc = checksum(&record);
@@ -202,6 +203,7 @@ impl Checkpoint {
             deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
             resync: record.resync != 0,
             merged,
+            backlog: record.backlog,
             meant_for: Some(record.meant_for).filter(|revision| *revision != 0),
         })
     }

@@ -52,6 +52,7 @@ fn checkpoint() -> Checkpoint {
         }),
         resync: true,
         meant_for: Some(29),
+        backlog: 700,
         merged: Some(Merged::between(Revision(26), Revision(28), 28)),
     }
 }

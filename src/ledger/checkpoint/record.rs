@@ -65,6 +65,9 @@ pub struct Checkpoint {
     /// The revision of an aligned standby that this record is meant to get, until
     /// [`Checkpoint::landed_at`] has seen which one it got.
     pub meant_for: Option<i64>,
+    /// About so many later entries or revisions were received and not written yet; 0 if they were
+    /// few. The primary's clients have seen them, even if they are lost with the process.
+    pub backlog: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +141,7 @@ impl Checkpoint {
             resync: false,
             merged: None,
             meant_for: None,
+            backlog: 0,
         }
     }
 
@@ -148,6 +152,11 @@ impl Checkpoint {
 
     /// Moves it past an update.
     pub fn advance(&mut self, update: &Update) {
+        self.backlog = match update.origin {
+            Origin::Entry(..) | Origin::History => self.backlog.saturating_sub(1),
+            Origin::Difference | Origin::Correction => self.backlog,
+            Origin::Installed(_) => 0,
+        };
         match update.origin {
             Origin::Entry(term, fingerprint) => {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))

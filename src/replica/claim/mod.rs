@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::backlog::Backlog;
 use super::check::Checks;
 use super::deletion::Deleting;
+use super::padding::Padding;
 use super::standby::{Guard, Leases, Standby};
 use super::ttls::Doubts;
 use super::writer::Writer;
@@ -189,6 +190,7 @@ impl<S: Standby + Leases> Found<S> {
             others: 0,
             strayed: 0,
             backlog: Backlog::default(),
+            padding: Padding::default(),
             chain_bytes_max: chain::BYTES_MAX,
             ledger,
             checks: Checks::new(&options),

@@ -72,6 +72,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             match message {
                 Message::Contents { keys, revision } => {
                     pending.revision = revision;
+                    self.checkpoint.backlog =
+                        u64::try_from(revision.0 - self.checkpoint.revision.0).unwrap_or(0);
                     // A primary that went back does other things in revisions that the standby has.
                     self.checkpoint.aligned &= revision >= self.checkpoint.revision;
                     tracing::info!(%revision, keys, "read the snapshot, writing what differs");
@@ -109,7 +111,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !is_whole {
             return Err(InstallError::Panicked);
         }
-        self.backlog.end();
+        self.backlog.merging.end();
         self.show_installed();
         Ok(())
     }
@@ -184,7 +186,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.commit(std::mem::take(&mut pending.chain)).await?;
         self.show_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
-        self.backlog.note(count, started.elapsed(), left);
+        self.backlog.merging.note(count, started.elapsed(), left);
         if self.must_merge(left).await {
             pending.replays.store(false, Ordering::Relaxed);
         }

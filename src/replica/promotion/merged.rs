@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use super::Promoting;
+use super::{Promoting, RAISED_MAX};
 use crate::etcd::ids::LeaseId;
 use crate::replica::WriteError;
 use crate::replica::leased::Attaching;
@@ -23,10 +23,17 @@ const ONE_BY_ONE_MAX: usize = 1_000;
 impl<S: Standby> Promoting<S> {
     /// Brings an aligned standby to the primary's revision, and writes every key anew that was
     /// written in another revision there; how many. Those with a lease are written anyway.
-    /// `watches_go_on` unless the standby will be compacted beyond all that clients have seen.
-    pub async fn touch_merged(&mut self, watches_go_on: bool) -> Result<usize, WriteError> {
+    /// Clients may have `seen` a later revision than the standby holds: then no watch goes on.
+    pub async fn touch_merged(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
-        let at = self.writer.raise_revision(&self.stream, last.0).await?;
+        let watches_go_on = seen == last.0;
+        // A key must not get the mod revision that a client knows with a lost value.
+        let to = if seen - last.0 <= RAISED_MAX {
+            seen
+        } else {
+            last.0
+        };
+        let at = self.writer.raise_revision(&self.stream, to).await?;
         if self.record.checkpoint.merged.is_none() {
             return Ok(0);
         }

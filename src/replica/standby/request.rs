@@ -73,6 +73,16 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     }
 }
 
+/// An empty put of `key`, if the record is still as that revision wrote it.
+pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>) -> TxnRequest {
+    let holds = record.map(|(key, at)| equal(key, TargetUnion::ModRevision(*at)));
+    TxnRequest {
+        compare: holds.into_iter().collect(),
+        success: operations(key, &Bytes::new(), &[]),
+        failure: Vec::new(),
+    }
+}
+
 /// A write, and the mod revision that its key must have, if any; 0 stands for no key.
 pub(super) type Conditional = (Write, Option<i64>);
 

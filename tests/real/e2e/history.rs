@@ -9,8 +9,8 @@ use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, at_one_revision, attach, attach_seeded, cases, command, read_keys,
-    report,
+    Cluster, Syncer, Version, at_one_revision, attach, attach_seeded, cases, command, eventually,
+    read_keys, report,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -158,6 +158,38 @@ async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()>
     copies.retain(|key, _| key.starts_with(b"k/"));
     let values = copies.iter().map(|(key, copy)| (key, &copy.value));
     ensure!(values.eq(keys.iter().map(|(key, stored)| (key, &stored.value))));
+    Ok(())
+}
+
+/// The primary's clients are further ahead than a promotion guesses without a backlog.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_are_told_when_the_backlog_is_lost_too() -> Result<()> {
+    for cuts_log in cases(&[false, true]) {
+        let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, *cuts_log)).await?;
+        let last = burst(&primary.client().await?, 8_000).await?;
+        syncer.add_arg("--exact-replay-max=1h");
+        syncer.respawn()?;
+        let client = standby.client().await?;
+        eventually("the replay has begun", SOON, async || {
+            ensure!(read_keys(&client).await?.0 > 300);
+            Ok(())
+        })
+        .await?;
+        syncer.kill()?;
+        primary.kill(0)?;
+        let done = report("promote", &standby, &["--yes"]).await?;
+        let number = |name| {
+            done[name]
+                .as_i64()
+                .with_context(|| format!("no {name}: {done}"))
+        };
+        ensure!(
+            number("lost_backlog")? > (last - number("revision")?) / 2,
+            "{done}"
+        );
+        ensure!(number("told_up_to")? >= last, "{done}");
+        ensure!(events(&client, last + 1, last + 1).await?.is_none());
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ mod auth;
 
 use bytes::Bytes;
 use etcd_client::proto::{PbTxnOpResponse, PbTxnResponse};
-use etcd_client::{Compare, CompareOp, GetOptions, ResponseHeader, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, GetOptions, Txn};
 use futures_util::future;
 use futures_util::stream::{self, StreamExt};
 
@@ -16,6 +16,7 @@ use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::etcd::range::KeyRange;
+use crate::etcd::session::Connection;
 use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
 
@@ -46,8 +47,9 @@ impl From<etcd_client::KeyValue> for KeyValue {
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
 
-/// How many puts of padding are under way at a time.
-const PUTS_AT_A_TIME: usize = 256;
+/// How many puts of padding are under way at a time. etcd refuses requests while 5,000
+/// committed entries are not applied.
+const PUTS_AT_A_TIME: usize = 768;
 
 /// Beyond this length of an operation list no standby is asked whether it takes it.
 const TXN_OPS_PROBED_MAX: usize = 4096;
@@ -133,6 +135,14 @@ impl Etcd {
     }
 }
 
+async fn send(
+    to: &Connection,
+    txn: &request::Encoded,
+) -> Result<PbTxnResponse, etcd_client::Error> {
+    let answer = Box::pin(to.call(TXN, txn.clone())).await;
+    answer.map_err(etcd_client::Error::GRpcStatus)
+}
+
 /// Which transaction of a chain was applied, counted from 0.
 fn applied(answer: &PbTxnResponse) -> Option<usize> {
     if answer.succeeded {
@@ -182,9 +192,7 @@ impl Standby for Etcd {
         let links = transaction.links.len();
         // One copy for each revision: in whatever order they arrive, each does the next one.
         let asked = self.cluster.call(|to| async move {
-            let copies = (0..=links).map(|_| to.call(TXN, request.clone()));
-            let answers = future::try_join_all(copies).await;
-            answers.map_err(etcd_client::Error::GRpcStatus)
+            future::try_join_all((0..=links).map(|_| send(&to, request))).await
         });
         let answers: Vec<PbTxnResponse> = asked.await?;
         let Some(last) = answers.iter().find(|answer| applied(answer) == Some(links)) else {
@@ -262,25 +270,17 @@ impl Standby for Etcd {
         to: i64,
     ) -> Result<i64, Failure> {
         let mut now = self.about().await?.revision;
-        let holds = record
-            .map(|(key, written)| Compare::mod_revision(key.as_ref(), CompareOp::Equal, *written));
-        let put = Txn::new()
-            .when(holds.into_iter().collect::<Vec<_>>())
-            .and_then([TxnOp::put(padding.as_ref(), [], None)]);
+        let put = &request::Encoded::from(request::padding(padding, record));
         while now < to {
-            let client = self.cluster.connection().await?.client;
-            let puts = (now..to).map(|_| {
-                let (mut kv, put) = (client.kv_client(), put.clone());
-                let cluster = &self.cluster;
-                async move { cluster.attempt(kv.txn(put)).await }
-            });
+            let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
+            let puts = (now..to).map(|_| cluster.attempt(send(connection, put)));
             let mut puts = stream::iter(puts).buffer_unordered(PUTS_AT_A_TIME);
             while let Some(put) = puts.next().await {
                 let put = put?;
-                if !put.succeeded() {
+                if !put.succeeded {
                     return Ok(now);
                 }
-                now = now.max(put.header().map_or(0, ResponseHeader::revision));
+                now = now.max(put.header.map_or(0, |header| header.revision));
             }
         }
         Ok(now)

@@ -76,6 +76,10 @@ func TestCheck(t *testing.T) {
 	expect("gap before compacted", func(r *record) {
 		r.watches[0] = watch{2, []event{a3}, true}
 	}, missedEvent)
+	expect("delete at the compact revision", func(r *record) {
+		r.before.events = append(r.before.events, event{"c", "", 3})
+		r.watches[0] = watch{from: 3, events: []event{a3, b9}}
+	}, missedFirstDelete)
 	expect("repetition", deliver(a2, a3, a3, b9), repeatedEvent)
 	expect("wrong order", deliver(a3, a2, b9), reorderedEvent)
 	expect("extra event", deliver(a2, a3, event{"a", a3.value, 4}, b9), inventedEvent)
