@@ -3,7 +3,7 @@
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Done, or stopped by SIGTERM or SIGINT with everything written.
+    /// Done, or stopped by SIGTERM or SIGINT.
     Ok,
     /// Something failed that has no code of its own, or what was asked for is not so.
     Failed,

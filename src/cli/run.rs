@@ -25,7 +25,11 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
         board.commands = config.commands();
         let board = Arc::new(board);
         super::progress::watch(Arc::clone(&board));
-        let may_end = crate::daemon::until_spared(Arc::clone(&board));
+        let ending = Arc::clone(&board);
+        let may_end = async move {
+            crate::daemon::until_written(&ending).await;
+            crate::daemon::until_spared(ending).await;
+        };
         let stop = super::process::stop_on_signals(may_end)?;
         Box::pin(crate::daemon::run(config, board, stop)).await
     });

@@ -1,11 +1,13 @@
 //! `etcd-syncer promote` and `etcd-syncer switch`.
 
 mod back;
+mod text;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use self::text::{describe, describe_missing, print};
 use super::ask::is_confirmed;
 use super::report::{self, unwritten};
 use crate::client::aloud;
@@ -14,7 +16,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::Place;
 use crate::switchover::steps::Done;
-use crate::switchover::{self, Answer, Clusters, Course, Known, Remains, Report};
+use crate::switchover::{self, Clusters, Course, Forecast, Known, Remains};
 
 /// What both need to know.
 #[derive(Clone, Debug, clap::Args)]
@@ -207,6 +209,7 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
         return Ok(Exit::Ok);
     }
     let known = runtime.block_on(aloud("asking both clusters", switchover::look(&options)))?;
+    describe(&known, &mut err).map_err(unwritten)?;
     let mut course = Course::Exact;
     if is_planned {
         let following = switchover::ready_to_switch(&options, &known);
@@ -215,26 +218,13 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
             following,
         ))?;
     }
-    describe(&known, &mut err).map_err(unwritten)?;
-    if is_planned && known.promotion.is_none() {
-        let comparing = aloud(
-            "comparing what clients have seen",
-            switchover::clients(&options, course),
-        );
-        let (clients, locked_out) = runtime.block_on(comparing)?;
-        for line in clients.lines() {
-            writeln!(err, "clients  {line}").map_err(unwritten)?;
-        }
-        for user in locked_out {
-            let what = "cannot log in until it gets a new password there";
-            writeln!(err, "users    {user:?} {what}").map_err(unwritten)?;
-        }
-    }
-    if !is_planned {
-        let described = describe_missing(&known, &options.remains, &mut err);
-        described.map_err(unwritten)?;
-    }
+    let looking = forecast(&options, &known, is_planned.then_some(course));
+    let forecast = runtime.block_on(aloud("comparing what clients have seen", looking))?;
     if args.dry_run {
+        crate::replay::check_data_dirs(&options.remains.data_dirs)?;
+        if args.json {
+            report::print_json(&forecast)?;
+        }
         let verdict = "nothing was changed, and nothing is in the way";
         writeln!(err, "ready    {verdict}").map_err(unwritten)?;
         return Ok(Exit::Ok);
@@ -253,206 +243,44 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     Ok(Exit::Ok)
 }
 
+/// Says what is missing, and what clients will notice. Only a switch-over has a `course`.
+async fn forecast(
+    clusters: &Clusters,
+    known: &Known,
+    course: Option<Course>,
+) -> Result<Forecast, Fatal> {
+    let mut err = io::stderr();
+    let clients = match course {
+        _ if known.promotion.is_some() => None,
+        Some(course) => {
+            let (clients, locked_out) = switchover::clients(clusters, course).await?;
+            for user in locked_out {
+                let what = "cannot log in until it gets a new password there";
+                writeln!(err, "users    {user:?} {what}").map_err(unwritten)?;
+            }
+            Some(clients)
+        }
+        None => {
+            describe_missing(known, &clusters.remains, &mut err).map_err(unwritten)?;
+            Some(switchover::clients_after_loss(clusters, known).await?)
+        }
+    };
+    let label = if course.is_some() {
+        "clients "
+    } else {
+        "at worst"
+    };
+    for line in clients.iter().flat_map(|clients| clients.lines()) {
+        writeln!(err, "{label} {line}").map_err(unwritten)?;
+    }
+    Ok(Forecast {
+        clients,
+        missing_at_least: known.missing().filter(|_| course.is_none()),
+        missing_about: known.backlog().filter(|_| course.is_none()),
+    })
+}
+
 /// The terminal may be gone; the work goes on.
 fn show(done: &Done, out: &mut impl Write) {
     let _gone = writeln!(out, "{:>7.2} s  {}", done.seconds, done.what);
-}
-
-fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
-    let checkpoint = &known.checkpoint;
-    // That of a watch cannot be compared with the members'.
-    let index = match checkpoint.is_watched() {
-        true => String::new(),
-        false => format!("index {}, ", checkpoint.index),
-    };
-    writeln!(
-        out,
-        "standby  cluster {}, holds primary {} up to {index}revision {}, written {}",
-        known.cluster,
-        checkpoint.primary,
-        checkpoint.revision,
-        ago(checkpoint.time)
-    )?;
-    if let Some((promotion, _)) = &known.promotion {
-        let done = if promotion.is_open() {
-            "it is open for clients"
-        } else {
-            "it is not finished"
-        };
-        writeln!(
-            out,
-            "         its promotion began {}, and {done}",
-            ago(promotion.time)
-        )?;
-    }
-    for (endpoint, answer) in &known.primary.members {
-        match answer {
-            Ok(answer) => {
-                let quorum = match (answer.has_quorum, answer.is_frozen()) {
-                    (_, true) => "frozen: takes no writes",
-                    (true, false) => "takes writes",
-                    (false, false) => "no quorum",
-                };
-                let said = match &answer.status {
-                    Some(status) => {
-                        format!("index {}, revision {}", status.index, status.revision)
-                    }
-                    None => {
-                        "does not let us in (--primary-user, --primary-password-file)".to_owned()
-                    }
-                };
-                writeln!(out, "primary  {endpoint}: {said}, {quorum}")?;
-            }
-            Err(why) => writeln!(out, "primary  {endpoint}: {why}")?,
-        }
-    }
-    Ok(())
-}
-
-/// What the standby lacks, and what becomes of it.
-fn describe_missing(known: &Known, remains: &Remains, out: &mut impl Write) -> io::Result<()> {
-    if known.promotion.is_some() || known.checkpoint.frozen.is_some() {
-        return Ok(());
-    }
-    if !remains.data_dirs.is_empty() {
-        writeln!(
-            out,
-            "disks    what the standby lacks of them is brought over first"
-        )?;
-    }
-    if known.checkpoint.is_watched() {
-        writeln!(
-            out,
-            "users    as of the watch's last poll, unless a member gives a snapshot. If the watch \
-             lacked role root, THE STANDBY OPENS WITHOUT THE PRIMARY'S USERS AND AUTH"
-        )?;
-    }
-    if let Some(backlog) = known.backlog() {
-        writeln!(
-            out,
-            "backlog  the syncer had about {backlog} more entries. If it still runs, it writes them first"
-        )?;
-    }
-    let keeps_out = |answer: &Answer| answer.status.is_none();
-    let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
-    match known.missing() {
-        Some(0) if known.checkpoint.is_watched() => {
-            writeln!(out, "missing  no revision that a surviving member knows of")
-        }
-        Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),
-        Some(missing) if remains.accepts_loss || known.primary.takes_writes() => writeln!(
-            out,
-            "missing  at least {} that a surviving member has WILL BE LOST",
-            counted(missing, "entry")
-        ),
-        Some(missing) => {
-            let missing = counted(missing, "entry");
-            let database = known.primary.furthest();
-            let bytes = database.map_or(0, |(_, status)| status.database_bytes);
-            writeln!(
-                out,
-                "missing  at least {missing} that a surviving member has: brought over \
-                 first, with its database of {bytes} bytes (or go without: --accept-loss)"
-            )
-        }
-        None if answers.any(|answer| answer.as_ref().is_ok_and(keeps_out)) => writeln!(
-            out,
-            "missing  unknown: without a quorum no member takes a password. Log in by certificate \
-             (--primary-cert), or name disks of stopped members (--data-dir)"
-        ),
-        None => writeln!(
-            out,
-            "missing  unknown: no member of the primary was asked, or none answered"
-        ),
-    }
-}
-
-/// How long ago a time in seconds since 1970 was.
-fn ago(time: u64) -> String {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_secs());
-    if time == 0 {
-        return "at an unknown time".to_owned();
-    }
-    let age = Duration::from_secs(now.saturating_sub(time));
-    format!("{} ago", humantime::format_duration(age))
-}
-
-fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
-    writeln!(
-        out,
-        "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
-        report.standby, report.primary, report.index, report.revision
-    )?;
-    writeln!(
-        out,
-        "Running syncers of stream {:?} end by themselves now.",
-        report.stream
-    )?;
-    if let Some(missing) = report.missing_at_least.filter(|missing| *missing > 0) {
-        writeln!(
-            out,
-            "It lacks at least {} that a member of the primary has.",
-            counted(missing, "entry")
-        )?;
-    }
-    if let Some(lost) = report.lost_backlog {
-        writeln!(
-            out,
-            "It lacks about {lost} entries that the syncer had received and not written."
-        )?;
-    }
-    if report.leases.missing > 0 {
-        writeln!(
-            out,
-            "It lacks {} whose lease ran out.",
-            counted(report.leases.missing, "key")
-        )?;
-    }
-    if let Some(seconds) = report.seconds_without_writes {
-        writeln!(
-            out,
-            "Clients could not write for {seconds:.2} s. The old primary stays frozen, and still answers \
-             reads, with old values from now on: stop its members, or move all clients at once."
-        )?;
-    }
-    if report.is_open_to_anybody {
-        writeln!(
-            out,
-            "WARNING: ANYBODY CAN WRITE. The primary had auth enabled, and this cluster has no password \
-             of root: `etcdctl user passwd root`, then `etcdctl auth enable`"
-        )?;
-    }
-    let locked_out = report.users_without_password.iter();
-    for user in locked_out.filter(|user| Some(*user) != report.user.as_ref()) {
-        writeln!(
-            out,
-            "user {user:?} needs a new password: `etcdctl user passwd {user}`"
-        )?;
-    }
-    for alarm in &report.alarms {
-        writeln!(
-            out,
-            "ALARM {alarm}: free space if it is about that, else replace that member; then `etcdctl \
-             alarm disarm`"
-        )?;
-    }
-    if let Some(user) = &report.user {
-        writeln!(
-            out,
-            "our user of this cluster is {user:?} now, with the same password"
-        )?;
-    }
-    writeln!(out, "\nWhat clients must do:")?;
-    for line in report.clients.lines() {
-        writeln!(out, "- {line}")?;
-    }
-    if let Some(revision) = report.told_up_to {
-        writeln!(
-            out,
-            "- if the primary got beyond revision {revision}, as it can while no syncer runs, RESTART \
-             EVERY CLIENT: a watch from there is not told, and misses events"
-        )?;
-    }
-    Ok(())
 }

@@ -14,6 +14,7 @@
 mod busy;
 mod claim;
 mod data_dir;
+mod ending;
 mod halt;
 mod portless;
 mod process;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+pub use self::ending::until_written;
 pub use self::raft::until_spared;
 use crate::client::Role;
 use crate::config::{Config, Source};

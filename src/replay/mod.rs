@@ -39,6 +39,7 @@ use plan::ReplayPlan;
 use source::ReplayFiles;
 
 pub use report::{ReplayReport, Tail, TailEntry};
+pub use source::check_data_dirs;
 
 /// Where entries come from.
 #[derive(Clone, Debug)]

@@ -99,6 +99,14 @@ impl ReplayFiles {
     }
 }
 
+/// Fails unless each folder is the data directory of a stopped member.
+pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
+    let opened = dirs
+        .iter()
+        .try_for_each(|dir| MemberDir::open(dir).map(drop));
+    opened.map_err(|error| fatal(&error))
+}
+
 fn recovery(
     dirs: &[PathBuf],
     source: &mut ReplayFiles,

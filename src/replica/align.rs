@@ -31,7 +31,7 @@ pub enum Revisions {
 const PADDED_FOR_LEASE_MAX: i64 = 5_000;
 
 /// A standby that is ahead by more revisions of other writers goes on with its own.
-const AHEAD_MAX: i64 = 1_000;
+pub(super) const AHEAD_MAX: i64 = 1_000;
 
 impl<S: Standby> Replica<S> {
     /// Revisions that the standby lacks to be where the primary was at the checkpoint; None if it

@@ -34,17 +34,25 @@ impl<S: Standby + Leases> Replica<S> {
         if limit.is_zero() {
             return waiting > FEW;
         }
+        // Entries that the primary cannot send yet wait, too.
+        let known = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
+        let waiting = if waiting > FEW {
+            waiting.max(known)
+        } else {
+            waiting
+        };
         let (now, is_owing) = (Instant::now().into_std(), self.is_owing());
         let reason = match self.backlog.merging.way(now, waiting, is_owing, limit) {
             Way::Merged => return true,
             Way::TooLong => "would take longer than --exact-replay-max",
             Way::Takes(time) if time > HURRIED_REPLAY_MAX && self.is_hurried().await => {
-                "would keep a promotion waiting"
+                "would keep a promotion or a stop waiting"
             }
             Way::Takes(_) | Way::Exact => return false,
         };
         tracing::warn!(
             waiting,
+            ?limit,
             "merging the backlog: one revision at a time {reason}"
         );
         self.backlog.merging.begin();
@@ -53,6 +61,9 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// One look for a command's signal. If the standby is in trouble, the next write reports that.
     async fn is_hurried(&mut self) -> bool {
+        if *self.shown.is_ending.borrow() {
+            return true;
+        }
         let looking = Signal::Hurry.is_raised(self.writer.standby(), &self.options.stream);
         matches!(
             timeout(SIGNAL_PATIENCE, Box::pin(looking)).await,
@@ -62,6 +73,15 @@ impl<S: Standby + Leases> Replica<S> {
 }
 
 impl<S> Replica<S> {
+    /// Records how far the primary is known to be ahead of a checkpoint.
+    pub(super) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
+        let behind = checkpoint.distance_to(*self.shown.head.borrow());
+        let known = behind.max(self.pipeline.queued() as u64);
+        if known > FEW as u64 {
+            checkpoint.backlog = checkpoint.backlog.max(known);
+        }
+    }
+
     /// Tells the log where a merge begins, and where it has ended.
     pub(super) fn report_merged(&mut self, before: &Checkpoint) {
         let Some(merged) = self.checkpoint.merged else {

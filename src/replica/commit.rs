@@ -4,7 +4,6 @@
 use std::time::SystemTime;
 
 use super::events::is_exact;
-use super::merging::FEW;
 use super::standby::{Failure, Leases, Link, Standby};
 use super::writer::Written;
 use super::{Replica, WriteError};
@@ -134,9 +133,7 @@ impl<S: Standby + Leases> Replica<S> {
         for update in batch.updates() {
             checkpoint.advance(update);
         }
-        if self.pipeline.queued() > FEW {
-            checkpoint.backlog = checkpoint.backlog.max(self.pipeline.queued() as u64);
-        }
+        self.note_backlog(&mut checkpoint);
         checkpoint.batch += 1;
         checkpoint.time = now();
         let writes: Vec<Write> = batch.writes().collect();

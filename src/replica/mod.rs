@@ -84,7 +84,7 @@ pub use end::End;
 pub use follow::Input;
 pub use kept::Kept;
 pub use metrics::Metrics;
-pub use promotion::{Attached, Promoting, promoted_user, take_user_back};
+pub use promotion::{Attached, Promoting, RAISED_MAX, promoted_user, take_user_back};
 pub use proof::{Agreement, Difference, History, Proof};
 pub use record::{following, read_record};
 pub use recorded::{Known, known, state_at};

@@ -30,6 +30,10 @@ pub struct Shown {
     pub install: watch::Sender<Option<Progress>>,
     /// True while it writes entries, false while it waits for some.
     pub is_busy: watch::Sender<bool>,
+    /// The primary's revision, as its client port last named it.
+    pub head: watch::Sender<Revision>,
+    /// The process is about to end, and has the only copy of its backlog.
+    pub is_ending: watch::Sender<bool>,
     /// Why the standby does not take a write, if it does not.
     pub trouble: watch::Sender<Option<String>>,
     /// Users and roles, as soon as the primary has any.
@@ -46,6 +50,7 @@ impl Shown {
         self.unknown.send_replace(BTreeMap::new());
         self.install.send_replace(None);
         self.is_busy.send_replace(false);
+        self.head.send_replace(Revision(0));
         self.trouble.send_replace(None);
         self.auth.send_replace(None);
         self.neighbours.counted.send_replace(None);

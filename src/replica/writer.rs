@@ -35,7 +35,7 @@ pub enum WriteError {
     /// Another process moved the checkpoint. Nothing of the batch was written.
     #[error(
         "another process writes this stream: the checkpoint {} is {found}; two processes must \
-         not replicate one stream, stop one of them",
+         not replicate one stream, stop one of them. A promotion begins in this way, too",
         .key.escape_ascii()
     )]
     Fenced { key: Bytes, found: String },

@@ -48,6 +48,17 @@ impl Page {
                 "unknown until the snapshot is there: `etcd-syncer promote --dry-run --force` says \
                  whether the standby can be promoted now",
             ),
+            "installing"
+                if self
+                    .snapshot
+                    .as_ref()
+                    .is_some_and(super::SnapshotPage::is_replayed) =>
+            {
+                Some(
+                    "the writes since its snapshot: the standby can be promoted, and gets the rest of the \
+                 snapshot first",
+                )
+            }
             "installing" => Some(
                 "everything: the standby is between two states of the primary, and cannot be promoted \
                  until the snapshot is installed",

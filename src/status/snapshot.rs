@@ -43,6 +43,11 @@ impl SnapshotPage {
         !over.iter().any(|stage| self.stage.starts_with(stage))
     }
 
+    #[must_use]
+    pub fn is_replayed(&self) -> bool {
+        self.stage == Stage::Replaying.name()
+    }
+
     pub(super) fn of(board: &Board, joined: Option<&Joined>, now: Instant) -> Option<Self> {
         let transfer = joined.and_then(|joined| joined.transport.snapshot_progress());
         let install = board.replica.install.borrow().clone();

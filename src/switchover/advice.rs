@@ -29,8 +29,7 @@ const WITH_PASSWORD: &str =
 
 const MERGED: &str = "some revisions were merged, and this cluster is compacted past them: a watch or \
                       a read from before that ends with \"required revision has been compacted\", and \
-                      the application reads again; later watches go on, unless more than 1,000 keys \
-                      were merged: then all end so";
+                      the application reads again; that can be every watch";
 const REWRITTEN: &str = "keys that were last written in a merged revision have a new mod revision: a \
                          compare with the old one fails once. Create revision and version may differ, too";
 const LEASED: &str =
@@ -48,6 +47,11 @@ impl Advice {
             (true, 0) => Self::Merged,
             (true, _) => Self::MergedButLocks,
         }
+    }
+
+    #[must_use]
+    pub fn keeps_watches(self) -> bool {
+        matches!(self, Self::Same | Self::SameButLocks)
     }
 
     /// A line for each kind of client.

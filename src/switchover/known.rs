@@ -3,7 +3,7 @@
 use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Promotion};
+use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::pipeline::RIDING_MAX;
 use crate::replica::standby::{Guard, Leases};
 
@@ -25,10 +25,16 @@ impl Known {
         self.missing_after(&self.checkpoint)
     }
 
-    /// Entries that the syncer had received and not written when it last wrote.
+    /// Entries that the primary was ahead at the syncer's last write.
     #[must_use]
     pub fn backlog(&self) -> Option<u64> {
         backlog(&self.checkpoint)
+    }
+
+    /// True if a learner was installing a snapshot at its last write.
+    #[must_use]
+    pub fn has_unfinished_snapshot(&self) -> bool {
+        self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_watched()
     }
 
     pub(super) fn missing_after(&self, held: &Checkpoint) -> Option<u64> {
@@ -73,8 +79,10 @@ pub(super) fn half_installed(checkpoint: &Checkpoint, stream: &str) -> Fatal {
         "the standby is between two states of the primary (index {}): a snapshot is half installed. \
          Finish it with a running syncer, or with what is left of the primary: name members that \
          answer with --primary-endpoints, or disks of members that do not with --data-dir (stream \
-         {stream:?}). If nothing is left of it, --accept-loss promotes the standby as it is",
-        checkpoint.index
+         {stream:?}). If the --data-dir of a syncer has unfinished.db, run there `etcd-syncer replay \
+         --snapshot unfinished.db --primary-cluster-id {}` (etcd 3.5 or later). If nothing is left, \
+         --accept-loss promotes the standby as it is",
+        checkpoint.index, checkpoint.primary
     );
     Fatal::new(Exit::CannotResume, message)
 }

@@ -110,10 +110,10 @@ async fn make_up_for_merged<S: Standby>(
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
     let touching = promoting.touch_merged(seen);
-    let count = aloud("making up for merged revisions", touching).await?;
+    let count = aloud("padding the revision", touching).await?;
     steps.done(format!(
-        "the standby has the primary's revisions; wrote {} of merged ones anew, and {} \
-         with a lease were created in others",
+        "padded the revision, and wrote {} of merged revisions again; keys with a lease and \
+         another create revision: {}",
         counted(count, "key"),
         promoting.record().strayed_keys
     ));

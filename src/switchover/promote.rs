@@ -1,5 +1,6 @@
 //! `promote`: the primary is lost, and the standby takes its clients.
 
+use super::advice::Advice;
 use super::clusters::Clusters;
 use super::drain::drain;
 use super::hold::keep_leases;
@@ -9,12 +10,12 @@ use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
 use super::{opening, still, watched};
 use crate::client::{Role, aloud};
-use crate::etcd::ids::RaftIndex;
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::replica::standby::{Etcd, Leases, Standby};
-use crate::replica::{self, Promoting, Shown};
+use crate::replica::{self, Promoting, RAISED_MAX, Shown};
 
 /// Entries that the primary may have had beyond the last known one, or gets until it is frozen.
 const INDEX_MARGIN: u64 = 5_000;
@@ -116,7 +117,11 @@ async fn take_over(
     steps.done(format!("the stream stands still at index {still}"));
     let draining = Box::pin(drain(clusters, known, steps));
     let brought = aloud("bringing over what is left of the primary", draining).await?;
-    let replica = Box::pin(take(clusters, standby, steps)).await?;
+    let mut replica = Box::pin(take(clusters, standby, steps)).await?;
+    // For a second attempt, when these members may be gone.
+    let held = replica.checkpoint_mut();
+    let surveyed = Revision(known.primary.revision().unwrap_or_default());
+    held.backlog = held.backlog.max(held.distance_to(surveyed));
     if let Some(step) = watched::unknown_ttls(&replica) {
         steps.done(step);
     }
@@ -164,6 +169,25 @@ pub(super) async fn take(
     Ok(replica)
 }
 
+/// The worst that clients may see after a promotion, as a backlog may still be merged.
+pub async fn clients_after_loss(clusters: &Clusters, known: &Known) -> Result<Advice, Fatal> {
+    let held = &known.checkpoint;
+    let from = match held.aligned {
+        true => held.revision.0,
+        false => clusters.standby().await?.0.about().await?.revision,
+    };
+    let is_exact = held.aligned
+        && held.merged.is_none()
+        && known.backlog().is_none()
+        && known.missing().unwrap_or(0) == 0
+        && clusters.remains.data_dirs.is_empty();
+    Ok(match left_behind(clusters, known, held).seen - from {
+        RAISED_MAX.. => Advice::Below,
+        _ if is_exact => Advice::Beyond,
+        _ => Advice::Ahead,
+    })
+}
+
 fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening::Primary {
     let (revision, is_frozen) = (held.revision.0, held.frozen.is_some());
     let received = revision + i64::from(u32::try_from(held.backlog).unwrap_or(u32::MAX));
@@ -177,6 +201,17 @@ fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening
     }
 }
 
+/// About the primary's raft index.
+fn last_index(known: &Known, held: &Checkpoint) -> RaftIndex {
+    let after = |index: u64| RaftIndex(index.saturating_add(held.backlog));
+    if !held.is_watched() {
+        return after(held.index.0);
+    }
+    // A watch's counter leaves out entries. Each revision took one.
+    let least = held.index.0.max(held.revision.0.unsigned_abs());
+    known.primary.index().unwrap_or(after(least))
+}
+
 /// Opens a standby that is fenced, once it is known that the primary rests.
 pub(super) async fn finish(
     clusters: &Clusters,
@@ -186,15 +221,7 @@ pub(super) async fn finish(
     mut steps: Steps<'_>,
 ) -> Result<Report, Fatal> {
     let checkpoint = &promoting.record().checkpoint;
-    let (mut index, frozen) = (
-        RaftIndex(checkpoint.index.0.saturating_add(checkpoint.backlog)),
-        checkpoint.frozen,
-    );
-    if checkpoint.is_watched() {
-        // Its counter leaves out entries. Each revision took one.
-        let least = RaftIndex(checkpoint.revision.0.unsigned_abs());
-        index = known.primary.index().unwrap_or(index.max(least));
-    }
+    let (index, frozen) = (last_index(known, checkpoint), checkpoint.frozen);
     let primary = left_behind(clusters, known, checkpoint);
     // Who is still logged in with a password waits until the raft index is that of the login.
     // So it can be raised when clients are there, and granted leases have raised it by then.
@@ -227,7 +254,7 @@ pub(super) async fn finish(
         written_at: checkpoint.time,
         brought_over: 0,
         missing_at_least: known.missing_after(checkpoint),
-        lost_backlog: backlog(checkpoint),
+        missing_about: backlog(checkpoint),
         leases: opened.leases,
         users_without_password: promoting.not_carried().iter().cloned().collect(),
         alarms: alarms
@@ -238,8 +265,8 @@ pub(super) async fn finish(
         is_open_to_anybody,
         standby_revision: about.revision,
         clients: opened.clients,
-        // Such a client watches from the next revision, which must be below the compacted one.
-        told_up_to: (frozen.is_none() && record.raised_to > 0).then(|| record.raised_to - 2),
+        told_up_to: record.told_up_to(),
+        is_planned: frozen.is_some(),
         seconds_without_writes: None,
         steps: steps.into_done(),
     })

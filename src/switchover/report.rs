@@ -21,8 +21,8 @@ pub struct Report {
     /// Entries that a surviving member knows to be committed and the standby lacks; None if no
     /// member was asked or answered. The real loss may be larger.
     pub missing_at_least: Option<u64>,
-    /// About so many entries were lost with a syncer that had received and not written them.
-    pub lost_backlog: Option<u64>,
+    /// About so many entries of the primary were known and never written; None if they were few.
+    pub missing_about: Option<u64>,
     pub leases: Attached,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
@@ -33,9 +33,20 @@ pub struct Report {
     pub is_open_to_anybody: bool,
     pub standby_revision: i64,
     pub clients: Advice,
-    /// After the loss of a primary: clients that have seen no later revision are told "compacted".
+    /// A watch that has seen no later revision is told "compacted".
     pub told_up_to: Option<i64>,
+    /// True if the primary was frozen, so that its last revision is known.
+    pub is_planned: bool,
     /// From the freeze of the primary until clients can write again; None if it was not frozen.
     pub seconds_without_writes: Option<f64>,
     pub steps: Vec<Done>,
+}
+
+/// The result of `--dry-run`.
+#[derive(Debug, serde::Serialize)]
+pub struct Forecast {
+    /// After the loss of a primary, the worst case. None for a promotion that has begun.
+    pub clients: Option<Advice>,
+    pub missing_at_least: Option<u64>,
+    pub missing_about: Option<u64>,
 }

@@ -9,10 +9,7 @@ use summaries::Summary;
 
 /// `deploy/guide/running.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
-    (
-        0,
-        "done, or stopped by SIGTERM or SIGINT with everything written",
-    ),
+    (0, "done, or stopped by SIGTERM or SIGINT"),
     (1, "failed; not in sync; the comparison found a difference"),
     (
         2,

@@ -69,6 +69,9 @@ fn phase(page: &Page) -> String {
 }
 
 fn progress(snapshot: &SnapshotPage) -> String {
+    if snapshot.is_replayed() {
+        return format!(", snapshot {}", snapshot.stage);
+    }
     let done = if snapshot.keys == 0 {
         let bytes = HumanBytes(snapshot.received_bytes);
         format!(
@@ -103,7 +106,8 @@ fn loss(page: &Page) -> String {
         (Some(entries), seconds) => {
             let bytes = loss.bytes.map(|bytes| format!(", {}", HumanBytes(bytes)));
             format!(
-                "{} would be lost with the primary{}, written in the last {}",
+                "{} would be lost with the primary{}, written in the last {}, unless this \
+                 process has received them and keeps running",
                 counted(HumanCount(entries), "entry"),
                 bytes.unwrap_or_default(),
                 time(seconds.unwrap_or_default())

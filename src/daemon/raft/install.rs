@@ -3,8 +3,8 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
-use super::App;
 use super::stream::{Session, Source};
+use super::{App, unfinished};
 use crate::config::OnNewHistory;
 use crate::daemon::data_dir::copy_file;
 use crate::etcd::ids::MemberId;
@@ -91,6 +91,7 @@ impl App {
             Err(error) => return Ok(Break(Some(Halt::new(Exit::Halted, &error)))),
         };
         let copies = self.turn.config.on_new_history == OnNewHistory::Copy;
+        unfinished::keep(&self.turn.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
             // Nothing is delivered meanwhile.
@@ -101,6 +102,7 @@ impl App {
             }
         };
         let Err(error) = installed else {
+            unfinished::discard(&self.turn.config.data_dir).await;
             return Ok(Continue(()));
         };
         session.found_new_history = error.is_new_history();

@@ -12,6 +12,7 @@ mod release;
 mod spared;
 mod stream;
 mod turn;
+mod unfinished;
 mod voter;
 
 use std::sync::Arc;

@@ -27,6 +27,9 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
         let held = history.borrow().last();
         let asked = Instant::now();
         let readings = members.read(primary).await;
+        if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
+            board.replica.head.send_replace(head);
+        }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
             // What the standby does not hold by then is compared another time.

@@ -51,6 +51,7 @@ impl App {
         mut replica: Replica<Etcd>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Exit, Fatal> {
+        super::unfinished::discard(&self.turn.config.data_dir).await;
         let (learner, mut source) = self.learner(session, replica.checkpoint(), inbox)?;
         let stop = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop.clone()));

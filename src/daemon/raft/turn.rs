@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::door::Door;
 use super::{App, meet, voter};
 use crate::config::Peers;
+use crate::daemon::ending::is_writing;
 use crate::daemon::listen_error;
 use crate::daemon::process::{Over, Process, finish};
 use crate::exit::{Exit, Fatal};
@@ -233,7 +234,8 @@ impl Learning<'_> {
         let mut reached = Instant::now();
         while reached.elapsed() < self.process.config.lock_ttl * 2 {
             sleep(LOOK_EVERY).await;
-            if self.reaches_primary() {
+            // A backlog would end with the turn, and a lost primary cannot send it again.
+            if self.reaches_primary() || is_writing(&self.process.board) {
                 reached = Instant::now();
             }
         }

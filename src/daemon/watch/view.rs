@@ -30,6 +30,7 @@ impl Stream<'_> {
                 self.hurry.notify_waiters();
             }
             board.source.send_replace(view);
+            board.replica.head.send_replace(progress.borrow().head);
             tokio::time::sleep(SHOW_EVERY).await;
         }
     }

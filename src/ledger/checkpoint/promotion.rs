@@ -52,6 +52,16 @@ const STEPS: [(u32, Step); 4] = [
 ];
 
 impl Promotion {
+    /// A watch that has seen no later revision resumes below the promotion's compaction.
+    #[must_use]
+    pub fn told_up_to(&self) -> Option<i64> {
+        let hidden = self
+            .checkpoint
+            .merged
+            .map_or(0, |merged| merged.hidden_by().0);
+        Some(self.raised_to.max(hidden) - 2).filter(|revision| *revision > 0)
+    }
+
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.step == Step::Open

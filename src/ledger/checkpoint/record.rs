@@ -65,8 +65,8 @@ pub struct Checkpoint {
     /// The revision of an aligned standby that this record is meant to get, until
     /// [`Checkpoint::landed_at`] has seen which one it got.
     pub meant_for: Option<i64>,
-    /// About so many later entries or revisions were received and not written yet; 0 if they were
-    /// few. The primary's clients have seen them, even if they are lost with the process.
+    /// The primary is known to be about so many entries ahead; 0 if they are few. Its clients have
+    /// seen them, even if the standby never gets them.
     pub backlog: u64,
 }
 
@@ -150,13 +150,30 @@ impl Checkpoint {
         matches!(self.source, Source::Watch(_))
     }
 
+    /// Revisions up to a later one; 0 for an earlier one.
+    #[must_use]
+    pub fn distance_to(&self, revision: Revision) -> u64 {
+        u64::try_from(revision.0 - self.revision.0).unwrap_or(0)
+    }
+
+    /// A snapshot at this index and revision is installed next. The backlog may reach beyond it.
+    pub fn expect_snapshot(&mut self, index: RaftIndex, revision: Revision) {
+        let revisions = self.distance_to(revision);
+        let covered = match self.source {
+            _ if self.is_by_content() => self.backlog,
+            Source::Raft => index.0.saturating_sub(self.index.0),
+            Source::Watch(_) | Source::ZooKeeper(_) => revisions,
+        };
+        self.backlog = revisions + self.backlog.saturating_sub(covered);
+    }
+
     /// Moves it past an update.
     pub fn advance(&mut self, update: &Update) {
-        self.backlog = match update.origin {
-            Origin::Entry(..) | Origin::History => self.backlog.saturating_sub(1),
-            Origin::Difference | Origin::Correction => self.backlog,
-            Origin::Installed(_) => 0,
-        };
+        self.backlog = self.backlog.saturating_sub(match update.origin {
+            Origin::Entry(..) => 1,
+            Origin::History | Origin::Installed(_) => self.distance_to(update.position.revision),
+            Origin::Difference | Origin::Correction => 0,
+        });
         match update.origin {
             Origin::Entry(term, fingerprint) => {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
@@ -263,6 +280,34 @@ impl Checkpoint {
         match self.phase {
             Phase::Installing { basis, .. } => basis == Basis::Revisions,
             Phase::Streaming => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::resolve::{Change, Position};
+
+    #[test]
+    fn a_snapshot_leaves_the_backlog_that_lies_beyond_it() {
+        for (index, revision, left) in [(3_000, 3_001, 6_000), (9_000, 11, 0), (20_000, 15_000, 0)]
+        {
+            let mut held = Checkpoint::beginning(ClusterId(1), [0; 32], Prefixes::default());
+            held.backlog = 9_000;
+            held.expect_snapshot(RaftIndex(index), Revision(revision));
+            for (origin, revision) in [
+                (Origin::History, 5),
+                (Origin::Difference, revision),
+                (Origin::Installed(Term(1)), revision),
+            ] {
+                let position = Position {
+                    revision: Revision(revision),
+                    ..Position::START
+                };
+                held.advance(&Update::new(origin, position, Change::default()));
+            }
+            assert_eq!(held.backlog, left);
         }
     }
 }

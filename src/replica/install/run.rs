@@ -72,8 +72,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             match message {
                 Message::Contents { keys, revision } => {
                     pending.revision = revision;
-                    self.checkpoint.backlog =
-                        u64::try_from(revision.0 - self.checkpoint.revision.0).unwrap_or(0);
+                    self.checkpoint.expect_snapshot(target.index, revision);
                     // A primary that went back does other things in revisions that the standby has.
                     self.checkpoint.aligned &= revision >= self.checkpoint.revision;
                     tracing::info!(%revision, keys, "read the snapshot, writing what differs");

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::Replica;
+use super::align::AHEAD_MAX;
 use super::claim::{Wanted, ledger_of};
 use super::commit::now;
 use super::kept::Kept;
@@ -64,7 +65,7 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
 /// The same for what the standby answers, and does not do.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// More revisions than this are not made one by one: some 4,000 a second are.
-const RAISED_MAX: i64 = 200_000;
+pub const RAISED_MAX: i64 = 200_000;
 
 /// The user that a promoted standby has in place of the stream's.
 #[must_use]
@@ -300,10 +301,15 @@ impl<S: Standby + Auth> Promoting<S> {
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
             take_user_back(self.writer.standby(), ours).await?;
         }
+        // A raised revision may have been compacted before the record said so.
+        let at = self.writer.written_at().unwrap_or_default();
+        if at > checkpoint.revision.0 + AHEAD_MAX {
+            checkpoint.note_merged(checkpoint.revision, at);
+        }
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         self.writer.write(Vec::new(), checkpoint.encode()).await?;
-        Ok(checkpoint.phase != Phase::Streaming)
+        Ok(checkpoint.is_by_content())
     }
 }
 

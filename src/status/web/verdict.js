@@ -29,7 +29,9 @@ function verdict(status) {
   if (phase === "installing") {
     // Nothing else is wrong.
     const isUnderWay = status.snapshot && !waitsFor && why === status.lag.unknown;
-    const what = "The standby is between two states of the primary, and cannot be promoted until this is done.";
+    const what = status.snapshot?.stage.startsWith("replaying")
+      ? "Its history is replayed. The standby can be promoted."
+      : "The standby is between two states of the primary, and cannot be promoted until this is done.";
     return { state: "busy", word: "Installing a snapshot", why: isUnderWay ? what : sentence(why) };
   }
   if (phase === "joining" || phase === "contacting") {

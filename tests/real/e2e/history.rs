@@ -9,15 +9,15 @@ use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, at_one_revision, attach, attach_seeded, cases, command, eventually,
-    read_keys, report,
+    Cluster, Syncer, Version, at_one_revision, attach, attach_seeded, cases, command, read_keys,
+    report,
 };
 
 const SOON: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 16;
 
 /// Puts and deletes of 100 keys by many clients; the revision after them.
-async fn burst(client: &Client, count: usize) -> Result<i64> {
+pub(super) async fn burst(client: &Client, count: usize) -> Result<i64> {
     let write = async |first: usize| {
         let mut kv = client.kv_client();
         for number in (first..count).step_by(CLIENTS) {
@@ -34,7 +34,7 @@ async fn burst(client: &Client, count: usize) -> Result<i64> {
 }
 
 /// All fields of the events in these revisions; None if the watch is told "compacted".
-async fn events(client: &Client, first: i64, last: i64) -> Result<Option<Vec<String>>> {
+pub(super) async fn events(client: &Client, first: i64, last: i64) -> Result<Option<Vec<String>>> {
     let options = WatchOptions::new().with_prefix().with_start_revision(first);
     let mut watch = client.watch_client().watch("k/", Some(options)).await?;
     let mut all = Vec::new();
@@ -54,7 +54,7 @@ async fn events(client: &Client, first: i64, last: i64) -> Result<Option<Vec<Str
 }
 
 /// Primary, seeded standby, and a syncer that is down. With `cuts_log` a snapshot will be needed.
-async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syncer)> {
+pub(super) async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syncer)> {
     let mut primary = Cluster::builder(version).no_fsync();
     if cuts_log {
         primary = primary.snapshot_count(100).catch_up_entries(100);
@@ -120,9 +120,10 @@ async fn clients_are_told_about_merged_revisions() -> Result<()> {
     let dry = command(
         "switch",
         &standby,
-        &["--dry-run", "--primary-endpoints", &urls],
+        &["--dry-run", "--json", "--primary-endpoints", &urls],
     )
     .await?;
+    ensure!(serde_json::from_slice::<Value>(&dry.stdout)?["clients"] == "merged");
     let said = String::from_utf8_lossy(&dry.stderr);
     ensure!(said.contains("revisions were merged"), "{said}");
     let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
@@ -149,6 +150,7 @@ async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()>
     let replays = |status: &Value| {
         let stage = status["snapshot"]["stage"].as_str();
         stage.is_some_and(|stage| stage.contains("can be promoted"))
+            && status["loss"].to_string().contains("can be promoted")
     };
     syncer.wait_status("a replay", SOON, replays).await?;
     primary.kill(0)?;
@@ -158,38 +160,6 @@ async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()>
     copies.retain(|key, _| key.starts_with(b"k/"));
     let values = copies.iter().map(|(key, copy)| (key, &copy.value));
     ensure!(values.eq(keys.iter().map(|(key, stored)| (key, &stored.value))));
-    Ok(())
-}
-
-/// The primary's clients are further ahead than a promotion guesses without a backlog.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_told_when_the_backlog_is_lost_too() -> Result<()> {
-    for cuts_log in cases(&[false, true]) {
-        let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, *cuts_log)).await?;
-        let last = burst(&primary.client().await?, 8_000).await?;
-        syncer.add_arg("--exact-replay-max=1h");
-        syncer.respawn()?;
-        let client = standby.client().await?;
-        eventually("the replay has begun", SOON, async || {
-            ensure!(read_keys(&client).await?.0 > 300);
-            Ok(())
-        })
-        .await?;
-        syncer.kill()?;
-        primary.kill(0)?;
-        let done = report("promote", &standby, &["--yes"]).await?;
-        let number = |name| {
-            done[name]
-                .as_i64()
-                .with_context(|| format!("no {name}: {done}"))
-        };
-        ensure!(
-            number("lost_backlog")? > (last - number("revision")?) / 2,
-            "{done}"
-        );
-        ensure!(number("told_up_to")? >= last, "{done}");
-        ensure!(events(&client, last + 1, last + 1).await?.is_none());
-    }
     Ok(())
 }
 

@@ -14,6 +14,7 @@ mod history;
 mod in_sync;
 mod install;
 mod leases;
+mod lost_backlog;
 mod many_leases;
 mod one_writable;
 mod peer_port;

@@ -139,7 +139,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     ensure!(done["leases"]["keys"] == 1, "{done}");
     // The first revisions of an empty primary cost the standby more of its own: then the lock has
     // another create revision, and its holder must be told.
-    let has_strayed = steps.contains("and 1 with a lease were created in others");
+    let has_strayed = steps.contains("another create revision: 1");
     let clients = if has_strayed { "ahead" } else { "beyond" };
     ensure!(done["clients"] == clients, "{done}");
     ensure!(

@@ -1,0 +1,240 @@
+//! The findings before a promotion, and its report, for a person.
+
+use std::io::{self, Write};
+use std::time::{Duration, SystemTime};
+
+use crate::etcd::plural::counted;
+use crate::switchover::{Answer, Known, Remains, Report};
+
+pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
+    let checkpoint = &known.checkpoint;
+    // That of a watch cannot be compared with the members'.
+    let index = match checkpoint.is_watched() {
+        true => String::new(),
+        false => format!("index {}, ", checkpoint.index),
+    };
+    writeln!(
+        out,
+        "standby  cluster {}, holds primary {} up to {index}revision {}, written {}",
+        known.cluster,
+        checkpoint.primary,
+        checkpoint.revision,
+        ago(checkpoint.time)
+    )?;
+    if let Some((promotion, _)) = &known.promotion {
+        let done = if promotion.is_open() {
+            "it is open for clients"
+        } else {
+            "it is not finished"
+        };
+        writeln!(
+            out,
+            "         its promotion began {}, and {done}",
+            ago(promotion.time)
+        )?;
+    }
+    for (endpoint, answer) in &known.primary.members {
+        match answer {
+            Ok(answer) => {
+                let quorum = match (answer.has_quorum, answer.is_frozen()) {
+                    (_, true) => "frozen: takes no writes",
+                    (true, false) => "takes writes",
+                    (false, false) => "no quorum",
+                };
+                let said = match &answer.status {
+                    Some(status) => {
+                        format!("index {}, revision {}", status.index, status.revision)
+                    }
+                    None => {
+                        "does not let us in (--primary-user, --primary-password-file)".to_owned()
+                    }
+                };
+                writeln!(out, "primary  {endpoint}: {said}, {quorum}")?;
+            }
+            Err(why) => writeln!(out, "primary  {endpoint}: {why}")?,
+        }
+    }
+    Ok(())
+}
+
+/// What the standby lacks, and what becomes of it.
+pub(super) fn describe_missing(
+    known: &Known,
+    remains: &Remains,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    if known.promotion.is_some() || known.checkpoint.frozen.is_some() {
+        return Ok(());
+    }
+    if !remains.data_dirs.is_empty() {
+        writeln!(
+            out,
+            "disks    what the standby lacks of them is brought over first"
+        )?;
+    }
+    if known.checkpoint.is_watched() {
+        writeln!(
+            out,
+            "users    as of the watch's last poll, unless a member gives a snapshot. If the watch \
+             lacked role root, THE STANDBY OPENS WITHOUT THE PRIMARY'S USERS AND AUTH"
+        )?;
+    }
+    describe_backlog(known, out)?;
+    let keeps_out = |answer: &Answer| answer.status.is_none();
+    let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
+    match known.missing() {
+        Some(0) if known.checkpoint.is_watched() => {
+            writeln!(out, "missing  no revision that a surviving member knows of")
+        }
+        Some(0) => writeln!(out, "missing  nothing that a surviving member knows of"),
+        Some(missing) if remains.accepts_loss || known.primary.takes_writes() => writeln!(
+            out,
+            "missing  at least {} that a surviving member has WILL BE LOST",
+            counted(missing, "entry")
+        ),
+        Some(missing) => {
+            let missing = counted(missing, "entry");
+            let database = known.primary.furthest();
+            let bytes = database.map_or(0, |(_, status)| status.database_bytes);
+            writeln!(
+                out,
+                "missing  at least {missing} that a surviving member has: brought over \
+                 first, with its database of {bytes} bytes (or go without: --accept-loss)"
+            )
+        }
+        None if answers.any(|answer| answer.as_ref().is_ok_and(keeps_out)) => writeln!(
+            out,
+            "missing  unknown: without a quorum no member takes a password. Log in by certificate \
+             (--primary-cert), or name disks of stopped members (--data-dir)"
+        ),
+        None => writeln!(
+            out,
+            "missing  unknown: no member of the primary was asked, or none answered"
+        ),
+    }
+}
+
+fn describe_backlog(known: &Known, out: &mut impl Write) -> io::Result<()> {
+    if let Some(backlog) = known.backlog() {
+        writeln!(
+            out,
+            "backlog  the primary was about {backlog} entries ahead. A running syncer first writes \
+             those that it has; the disk of a stopped member has them all (--data-dir)"
+        )?;
+        if known.has_unfinished_snapshot() {
+            writeln!(
+                out,
+                "snapshot if the syncer has ended or restarted, and the primary was etcd 3.5 or \
+                 later, first run this in the syncer's --data-dir: \
+                 `etcd-syncer replay --snapshot unfinished.db --primary-cluster-id {}`",
+                known.checkpoint.primary
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// How long ago a time in seconds since 1970 was.
+fn ago(time: u64) -> String {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let now = now.map_or(0, |now| now.as_secs());
+    if time == 0 {
+        return "at an unknown time".to_owned();
+    }
+    let age = Duration::from_secs(now.saturating_sub(time));
+    format!("{} ago", humantime::format_duration(age))
+}
+
+pub(super) fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+    writeln!(
+        out,
+        "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
+        report.standby, report.primary, report.index, report.revision
+    )?;
+    writeln!(
+        out,
+        "Running syncers of stream {:?} end by themselves now.",
+        report.stream
+    )?;
+    if let Some(missing) = report.missing_at_least.filter(|missing| *missing > 0) {
+        writeln!(
+            out,
+            "It lacks at least {} that a member of the primary has.",
+            counted(missing, "entry")
+        )?;
+    }
+    if let Some(lost) = report
+        .missing_about
+        .filter(|lost| Some(*lost) > report.missing_at_least)
+    {
+        writeln!(
+            out,
+            "It lacks about {lost} entries that the primary was known to have."
+        )?;
+    }
+    if report.leases.missing > 0 {
+        writeln!(
+            out,
+            "It lacks {} whose lease ran out.",
+            counted(report.leases.missing, "key")
+        )?;
+    }
+    if let Some(seconds) = report.seconds_without_writes {
+        writeln!(
+            out,
+            "Clients could not write for {seconds:.2} s. The old primary stays frozen, and still answers \
+             reads, with old values from now on: stop its members, or move all clients at once."
+        )?;
+    }
+    if report.is_open_to_anybody {
+        writeln!(
+            out,
+            "WARNING: ANYBODY CAN WRITE. The primary had auth enabled, and this cluster has no password \
+             of root: `etcdctl user passwd root`, then `etcdctl auth enable`"
+        )?;
+    }
+    let locked_out = report.users_without_password.iter();
+    for user in locked_out.filter(|user| Some(*user) != report.user.as_ref()) {
+        writeln!(
+            out,
+            "user {user:?} needs a new password: `etcdctl user passwd {user}`"
+        )?;
+    }
+    for alarm in &report.alarms {
+        writeln!(
+            out,
+            "ALARM {alarm}: free space if it is about that, else replace that member; then `etcdctl \
+             alarm disarm`"
+        )?;
+    }
+    if let Some(user) = &report.user {
+        writeln!(
+            out,
+            "our user of this cluster is {user:?} now, with the same password"
+        )?;
+    }
+    print_clients(report, out)
+}
+
+fn print_clients(report: &Report, out: &mut impl Write) -> io::Result<()> {
+    writeln!(out, "\nWhat clients must do:")?;
+    for line in report.clients.lines() {
+        writeln!(out, "- {line}")?;
+    }
+    match report.told_up_to {
+        None => Ok(()),
+        Some(told) if !report.is_planned => writeln!(
+            out,
+            "- watches are told only up to revision {told}. If the standby was not in sync at the \
+             loss, the primary may have been further: then RESTART EVERY CLIENT"
+        ),
+        Some(_) if report.clients.keeps_watches() => Ok(()),
+        Some(told) if told >= report.revision => {
+            writeln!(out, "- every watch ends with \"compacted\"")
+        }
+        Some(told) => writeln!(
+            out,
+            "- watches that have seen a revision after {told} go on"
+        ),
+    }
+}

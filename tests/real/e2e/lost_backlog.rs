@@ -1,0 +1,124 @@
+//! The primary is lost while an aligned standby is behind, and the syncer or the promotion ends, too.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::history::{away, burst, events};
+use crate::harness::{
+    Cluster, Syncer, Version, cases, command, eventually, halfway, read_keys, report,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+
+/// Kills the primary early in the replay of so many requests; also returns its last revision.
+async fn lost(version: Version, cuts_log: bool, count: usize) -> Result<(Cluster, Syncer, i64)> {
+    let (mut primary, standby, mut syncer) = Box::pin(away(version, cuts_log)).await?;
+    let last = burst(&primary.client().await?, count).await?;
+    syncer.add_arg("--exact-replay-max=1h");
+    syncer.respawn()?;
+    let client = standby.client().await?;
+    eventually("the replay has begun", SOON, async || {
+        ensure!(
+            cuts_log
+                || syncer.status().await?["raft"]["committed"].as_u64() > Some(count as u64 + 5)
+        );
+        ensure!(read_keys(&client).await?.0 > 100);
+        Ok(())
+    })
+    .await?;
+    primary.kill(0)?;
+    Ok((standby, syncer, last))
+}
+
+/// They are further ahead than a promotion guesses without a backlog.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_are_told() -> Result<()> {
+    let (standby, mut syncer, last) = Box::pin(lost(Version::V3_6, true, 7_000)).await?;
+    syncer.kill()?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    let held = done["revision"].as_i64().context("no revision")?;
+    ensure!(
+        done["missing_about"] == last - held && done["told_up_to"].as_i64() >= Some(last),
+        "{done}"
+    );
+    ensure!(
+        events(&standby.client().await?, last + 1, last + 1)
+            .await?
+            .is_none()
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_writes_the_backlog() -> Result<()> {
+    let (standby, mut syncer, last) = Box::pin(lost(Version::V3_5, false, 3_000)).await?;
+    // A heartbeat that was under way would show a living primary.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    syncer.terminate()?;
+    ensure!(syncer.wait_exit(SOON).await? == Some(0));
+    let dry = command("promote", &standby, &["--dry-run"]).await?;
+    let said = String::from_utf8_lossy(&dry.stderr);
+    ensure!(
+        said.contains(&format!("revision {last},")) && !said.contains("backlog"),
+        "{said}"
+    );
+    let dry = command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?;
+    ensure!(!dry.status.success(), "{dry:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_keeps_the_snapshot() -> Result<()> {
+    for version in cases(&[Version::V3_7, Version::V3_6, Version::V3_5]) {
+        let (standby, mut syncer, last) = Box::pin(lost(*version, true, 2_500)).await?;
+        syncer.kill()?;
+        syncer.respawn()?;
+        syncer
+            .wait_status("its turn", SOON, |status| status["phase"] == "joining")
+            .await?;
+        let dry = command("promote", &standby, &["--dry-run"]).await?;
+        let said = String::from_utf8_lossy(&dry.stderr);
+        let printed = said.split('`').nth(1).with_context(|| said.to_string())?;
+        let file = syncer.data_dir().join("unfinished.db");
+        let printed = printed.replace("unfinished.db", &file.to_string_lossy());
+        let args: Vec<_> = printed.split(' ').skip(2).collect();
+        let done = report("replay", &standby, &args).await?;
+        ensure!(done["revision"] == last, "{done}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_attempt_knows_the_primary_that_the_first_has_seen() -> Result<()> {
+    let (mut primary, standby, _syncer) = Box::pin(away(Version::V3_6, false)).await?;
+    let last = burst(&primary.client().await?, 400).await?;
+    let urls = primary.client_endpoints().join(",");
+    let args = ["--yes", "--force", "--primary-endpoints", &urls];
+    drop(halfway("promote", &standby, &args, "fenced").await?);
+    primary.kill(0)?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    ensure!(done["missing_about"] == last - 2, "{done}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_compaction_of_an_abandoned_promotion_is_announced() -> Result<()> {
+    let (primary, standby, mut syncer) = Box::pin(away(Version::V3_6, false)).await?;
+    drop(halfway("promote", &standby, &["--yes"], "compacted there").await?);
+    let aborted = command("promote", &standby, &["--abort"]).await?;
+    ensure!(aborted.status.success(), "{aborted:?}");
+    syncer.respawn()?;
+    syncer
+        .wait_status("in sync", SOON, |status| status["not_in_sync"].is_null())
+        .await?;
+    let urls = primary.client_endpoints().join(",");
+    let dry = report(
+        "switch",
+        &standby,
+        &["--dry-run", "--primary-endpoints", &urls],
+    )
+    .await?;
+    ensure!(dry["clients"] == "merged", "{dry}");
+    Ok(())
+}
