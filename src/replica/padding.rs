@@ -1,7 +1,7 @@
 //! How many owed revisions are padded before the next batch. Pure.
 //!
 //! New entries wait for a round of padding, and the standby idles between two rounds. So rounds are
-//! short while the primary writes, and grow while it rests.
+//! short while the primary writes and little is owed, and grow while it rests.
 
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ use crate::etcd::ids::Revision;
 
 /// Beyond the revisions that the latest batches have added, so that the debt shrinks.
 const EXTRA: i64 = 64;
+/// A large debt would keep a promotion waiting, so each round also pays one part in so many of it.
+const DEBT_SHARE: i64 = 32;
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -35,7 +37,7 @@ impl Padding {
     pub(super) fn round(&mut self, held: Revision, owed: i64) -> i64 {
         let added = held.0 - std::mem::replace(&mut self.held, held).0;
         let wanted = if added > 0 {
-            added + added / 8 + EXTRA
+            added + owed / DEBT_SHARE + EXTRA
         } else {
             2 * self.last + EXTRA
         };
@@ -76,11 +78,10 @@ mod tests {
     #[test]
     fn every_debt_is_paid_and_entries_wait_little() {
         for rate in 0..10 {
-            let longest = rounds(rate).into_iter().max().unwrap();
-            assert!(
-                longest <= if (1..=5).contains(&rate) { 30 } else { 400 },
-                "{rate}: {longest}"
-            );
+            let all = rounds(rate);
+            assert!(all.iter().all(|millis| *millis <= 400), "{rate}: {all:?}");
+            let ends_short = all.iter().rev().take(10).all(|millis| *millis <= 30);
+            assert!(ends_short || !(1..=5).contains(&rate), "{rate}: {all:?}");
         }
         assert!(rounds(0).iter().sum::<i64>() < 10_200);
     }
