@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     pub(crate) is_small: bool,
     /// Members keep so few entries that who falls behind needs a snapshot.
     pub(crate) is_cut: bool,
+    /// Members name a patch release that the program does not know.
+    pub(crate) is_unknown_patch: bool,
     pub(crate) style: Style,
 }
 
@@ -64,6 +66,7 @@ impl Plan {
             jwt: rng.u32(0..3) > 0,
             is_small,
             is_cut: false,
+            is_unknown_patch: false,
             style: Style {
                 minor,
                 is_raw: false,
@@ -110,13 +113,17 @@ impl Plan {
         if self.is_cut {
             builder = builder.catch_up_entries(10);
         }
+        let mut binaries = self.version.binaries()?;
+        if self.is_unknown_patch {
+            binaries = binaries.of_unknown_patch(folder)?;
+        }
         builder
             .members(self.members)
             .no_fsync()
             .snapshot_count(entries)
             .log_level("error")
             .extra_args(args)
-            .start()
+            .start_from(binaries)
             .await
     }
 

@@ -21,7 +21,7 @@ use crate::real::histories::leaks::{self, OUR_WORD, OURS};
 use crate::real::histories::logins;
 use crate::real::histories::picture::Picture;
 use crate::real::histories::raw;
-use crate::real::histories::requests::{enable, give_role, password, user_add};
+use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
 use crate::real::histories::rpc::Answer;
 use crate::real::histories::verdict::{Report, Verdict};
 
@@ -66,6 +66,8 @@ enum Joins {
     Midway,
 }
 
+/// The program's user in the primary, which may read all keys.
+const READER: &str = "reader";
 const SOON: Duration = Duration::from_secs(30);
 /// A lease whose revoke had no answer comes again only after two minutes.
 const ARRIVED_WITHIN: Duration = Duration::from_secs(180);
@@ -134,6 +136,14 @@ impl Pair {
         }
     }
 
+    /// With alarms, from a patch release that the program does not know, and may ask.
+    pub(crate) fn of_unknown_patch(version: Version, seed: u64, requests: usize) -> Self {
+        let mut pair = Self::new(version, seed, requests);
+        pair.history.is_unknown_patch = true;
+        pair.history.style.alarms = true;
+        pair
+    }
+
     async fn start_standby(&self, folder: &Path) -> Result<Cluster> {
         let builder = Cluster::builder(self.to).members(self.standby_members);
         let builder = builder.no_fsync().log_level("error").extra_args(FLAGS);
@@ -157,6 +167,22 @@ impl Pair {
         if self.keeps_history {
             syncer = syncer.args(["--compaction", "none"]);
         }
+        let mut prelude = raw::prelude();
+        if self.history.is_unknown_patch {
+            let endpoints = primary.client_endpoints().join(",");
+            syncer = syncer
+                .args(["--primary-endpoints", &endpoints, "--primary-user", READER])
+                .env("ETCD_SYNCER_PRIMARY_PASSWORD", OUR_WORD);
+            prelude.extend([
+                user_add(READER, OUR_WORD),
+                role_add(READER),
+                permit(READER, 0, "\0", "\0"),
+                give_role(READER, READER),
+            ]);
+        }
+        if self.is_taken {
+            prelude.extend([user_add(OURS, OUR_WORD), give_role(OURS, "r")]);
+        }
         primary.add_learner(&syncer.peer_url()).await?;
         let shared = Shared::new(primary.client_endpoints())?;
         let mut syncer = syncer.spawn()?;
@@ -165,15 +191,9 @@ impl Pair {
         } else {
             syncer.kill()?;
         }
-        for request in raw::prelude() {
+        for request in prelude {
             let answer = shared.send(0, &request, None).await?;
             ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
-        }
-        if self.is_taken {
-            for request in [user_add(OURS, OUR_WORD), give_role(OURS, "r")] {
-                let answer = shared.send(0, &request, None).await?;
-                ensure!(matches!(answer, Answer::Done(_)), "{request:?}: {answer:?}");
-            }
         }
         shared.send(0, &enable(), None).await?;
         if self.joins == Joins::BehindUsers {

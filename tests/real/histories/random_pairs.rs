@@ -15,13 +15,13 @@ use crate::real::histories::rerun;
 
 const REQUESTS: u64 = 300;
 
-async fn pairs(version: Version, short: u64) -> Result<()> {
+async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Result<()> {
     let mut wrong = Vec::new();
     let mut sums: BTreeMap<String, usize> = BTreeMap::new();
     let mut add = |what: &str, count: usize| *sums.entry(what.to_owned()).or_default() += count;
-    for seed in Budget::new(short) {
+    for seed in Budget::new(1) {
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(REQUESTS))?;
-        let mut pair = Pair::new(version, seed, length);
+        let mut pair = plan(version, seed, length);
         if setting("SEED").or(setting("MINUTES")).is_none() {
             // Behind a revoke that was lost with a member its lease rests for two minutes.
             pair.standby_kills = 0;
@@ -75,7 +75,15 @@ async fn pairs(version: Version, short: u64) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_are_carried() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
-        Box::pin(pairs(version, 1)).await
+        Box::pin(pairs(version, Pair::new)).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn histories_of_an_unknown_patch_release_are_carried() -> Result<()> {
+    on(&[Version::V3_6], async |version| {
+        Box::pin(pairs(version, Pair::of_unknown_patch)).await
     })
     .await
 }
