@@ -1,4 +1,4 @@
-//! What an answer of a cluster means for the request that it answers. Pure.
+//! Classifies a cluster's errors by their meaning for the request. Pure.
 //!
 //! The question is always the same: can the write still have been applied, now or later? Only a
 //! refusal that etcd gives before proposing, or at apply, is a clear no.
@@ -16,7 +16,7 @@ use crate::etcd::session;
 use crate::exit::{Exit, Fatal};
 
 /// Why a request did not succeed. The texts are those of a stream about its standby;
-/// [`Failure::reason`] is what any cluster said.
+/// [`Failure::reason`] gives the bare message, for any cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// It was not applied and will not be; the standby may take it later.
@@ -49,7 +49,7 @@ pub enum Failure {
          the keys attached to it are gone; `etcd-syncer resync` brings them back"
     )]
     LeaseNotFound(String),
-    /// Not applied: what was asked for is so already.
+    /// Not applied: the requested state already holds.
     #[error("done already: {0}")]
     Already(String),
     /// Not applied, and never will be.
@@ -72,7 +72,7 @@ impl Failure {
                 Some(_) | None => Self::of_status(code, message),
             };
         }
-        // Every other error is about the connection, and says nothing of what etcd did.
+        // Every other error is about the connection, and does not tell whether etcd applied it.
         Self::Unknown(error.to_string())
     }
 
@@ -106,7 +106,7 @@ impl Failure {
         }
     }
 
-    /// What was said, whichever cluster it was.
+    /// The bare message, which does not name the cluster.
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
@@ -170,7 +170,7 @@ impl From<Failure> for Fatal {
 
 type Meaning = fn(String) -> Failure;
 
-/// Parts of etcd's texts, and what they mean.
+/// Parts of etcd's error messages, and the failure that each stands for.
 const TEXTS: [(&str, Meaning); 21] = [
     ("database space exceeded", Failure::NoSpace),
     ("request is too large", Failure::TooLarge),

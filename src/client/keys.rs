@@ -8,7 +8,7 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 
-/// What a cluster says about itself.
+/// A cluster's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
     pub cluster: ClusterId,

@@ -102,7 +102,7 @@ impl Cluster {
         }))
     }
 
-    /// What the leader knows of a lease; None if it does not exist.
+    /// The leader's view of a lease; None if it does not exist.
     pub(super) async fn ask_about_lease(
         &self,
         lease: LeaseId,
@@ -220,7 +220,7 @@ impl Cluster {
             }
             Ok(kept)
         };
-        // What cannot be asked has no answer, so the reader has the last word.
+        // A request that cannot be sent gets no response, so the reader decides the result.
         futures_util::pin_mut!(asking, reading);
         match future::select(asking, reading).await {
             Either::Left((Ok(()), reading)) => reading.await,

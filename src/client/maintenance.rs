@@ -27,7 +27,7 @@ const PART_PATIENCE: Duration = Duration::from_secs(60);
 const DIGEST_PATIENCE: Duration = Duration::from_secs(600);
 
 impl Cluster {
-    /// What the member at the endpoint in use says of itself.
+    /// The status of the member at the endpoint in use.
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
         let asked = self.ask(|to| async move { to.client.maintenance_client().status().await });
         let answer = asked.await;
@@ -197,7 +197,7 @@ impl Cluster {
         if to.0.saturating_sub(now.0) > most {
             return Ok(now);
         }
-        // What others write meanwhile counts, too.
+        // Entries that other clients write meanwhile count, too.
         while now < to {
             let added = self.add_entries((to.0 - now.0).min(ENTRIES_MAX)).await;
             added.map_err(|failure| self.fatal("raise the raft index of", &failure))?;
@@ -238,7 +238,7 @@ impl Cluster {
         answer.map_err(|error| failed(Failure::of(&error).reason()))
     }
 
-    /// Its leases, with what `read` makes of their TTLs in seconds and their keys.
+    /// Its leases, each with the result of `read` on its TTL in seconds and its keys.
     pub async fn lease_table<T>(
         &self,
         read: impl Fn(i64, &[Vec<u8>]) -> T,

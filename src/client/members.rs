@@ -13,7 +13,7 @@ use super::{Cluster, Failure, Options, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::session::Session;
 
-/// What a member says of itself, asked twice in a row: its figures are not read at one moment.
+/// A member's status, read twice in a row because its figures are not taken atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     pub member: MemberId,

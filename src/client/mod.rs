@@ -6,12 +6,12 @@
 //! ask    the same at the next endpoint, and the next, until the patience of the command ends
 //! ```
 //!
-//! One endpoint at a time: an ordered writer gains nothing from spreading its requests. Only what
-//! may be done twice goes through `ask`. With credentials, a request that the cluster refuses for
+//! One endpoint at a time: an ordered writer gains nothing from spreading its requests. Only
+//! idempotent requests go through `ask`. With credentials, a request that the cluster refuses for
 //! want of a token, or of a newer one, was not applied: it is sent once more after a login.
 //!
-//! No request here can stop a member, whatever the members run. `AuthStatus` would: members of 3.5
-//! and later put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
+//! No request here can stop a member, on any release. `AuthStatus` would: members of 3.5 and later
+//! put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
 //! [`Cluster::auth_status`] sends it only to a cluster whose members all run 3.5 or later.
 
 mod failure;
@@ -49,7 +49,7 @@ pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 pub struct Role {
     /// As messages call it.
     pub name: &'static str,
-    /// What the names of its options begin with.
+    /// The prefix of its option names.
     pub options: &'static str,
 }
 
@@ -217,7 +217,7 @@ impl Cluster {
         self.attempt(Box::pin(request(connection))).await
     }
 
-    /// Repeats a question, or what may be done twice, at one endpoint after the other until the
+    /// Repeats a read or another idempotent request at one endpoint after the other until the
     /// patience ends.
     pub async fn ask<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
@@ -394,7 +394,7 @@ impl Cluster {
         }
     }
 
-    /// Says what could not be done with which cluster.
+    /// The error that names the failed action and the cluster.
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let (name, why) = (self.options.role.name, failure.reason());

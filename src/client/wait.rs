@@ -1,4 +1,4 @@
-//! Waiting that ends, and that says what it is for.
+//! Waits that have a deadline and log their reason.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::etcd::backoff::Backoff;
 
-/// A person hears within this time what is waited for, and again as often.
+/// The reason for a wait is first logged after this time, and then at the next interval.
 const FIRST_WORD: Duration = Duration::from_secs(3);
 const NEXT_WORD: Duration = Duration::from_secs(10);
 const FIRST_WAIT: Duration = Duration::from_millis(50);
@@ -35,8 +35,8 @@ impl Wait {
         }
     }
 
-    /// Waits before the next attempt; false, at once, if the deadline comes before it. `what` is
-    /// waited for, and `why` the last attempt failed.
+    /// Waits before the next attempt; false, at once, if the deadline comes before it. `what` names
+    /// the awaited event, and `why` is the last attempt's error.
     pub async fn again(&mut self, what: &str, why: &(dyn Display + Sync)) -> bool {
         let wait = self.backoff.next_wait();
         let passed = self.began.elapsed();

@@ -41,8 +41,8 @@ use crate::status::{self, Board};
 use data_dir::DataDir;
 use process::Process;
 
-/// Runs until `stop` or an end that needs no person, and returns the exit code. What it does is
-/// shown on `board`.
+/// Runs until `stop` or an end that needs no person, and returns the exit code. Its status is
+/// published on `board`.
 pub async fn run(
     config: Config,
     board: Arc<Board>,

@@ -35,7 +35,7 @@ impl Turn {
         Some(Members::new(primary.endpoints, &primary.session))
     }
 
-    /// Shows what is done before the stream begins.
+    /// Shows the current step before the stream begins.
     pub(super) fn contacting(&self, what: &str) {
         let phase = Phase::Contacting(what.to_owned());
         self.board.phase.send_replace(phase);

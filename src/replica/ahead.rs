@@ -1,4 +1,4 @@
-//! What a planned promotion finds out while the stream goes on. IO.
+//! The checks of a planned promotion that run while the stream goes on. IO.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub async fn leases_of<S: Standby>(
     Ok(leases.map(|(id, lease)| (id, lease.ttl())).collect())
 }
 
-/// What a standby cannot give clients that the primary could.
+/// The ways in which a standby would serve clients worse than the primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
     /// How many keys with a lease an aligned standby created in other revisions than the primary,
@@ -37,7 +37,7 @@ pub struct Shortfall {
     pub locked_out: BTreeSet<String>,
 }
 
-/// Looks at what clients would lack now.
+/// Works out the shortfall that clients would meet if they moved now.
 pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
     let known = known(standby, stream, Wanted::Everything).await?;
     let scope = Scope::new(known.checkpoint.scope.clone())

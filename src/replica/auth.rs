@@ -1,4 +1,4 @@
-//! Keeps users, roles and auth of the standby what they are on the primary.
+//! Keeps the standby's users, roles and auth setting the same as the primary's.
 //!
 //! ```text
 //!          +--> read the store --> plan --> call, call, call --> as wanted
@@ -6,10 +6,10 @@
 //!          +------------- wait <--- failed, or unanswered
 //! ```
 //!
-//! After the first read the store is known from our own calls. It is read again when a call is
-//! refused for what it presumes or was lost, some seconds after each change and every few minutes,
-//! and before auth is enabled: from then on the standby lets in only users that it knows, so our
-//! own must be there.
+//! After the first read the store is known from our own calls. It is read again when a call is lost
+//! or fails on a wrong assumption about the store, some seconds after each change and every few
+//! minutes, and before auth is enabled: from then on the standby lets in only users that it knows,
+//! so our own must be there.
 //!
 //! Our password cannot be tried while auth is disabled: etcd refuses every login then. So we set
 //! it right before auth is enabled, and try it right after.
@@ -31,7 +31,7 @@ pub struct AuthView {
     pub enabled: bool,
     pub users: usize,
     pub roles: usize,
-    /// What it cannot be given.
+    /// The parts of the primary's auth store that cannot be replicated.
     pub shortfall: Shortfall,
 }
 
@@ -100,7 +100,7 @@ impl Reconciler {
     /// Brings the standby to `wanted`; waits as long as waiting can help.
     ///
     /// # Cancel safety
-    /// Dropped half-way it is unknown what was done; the next call finds out.
+    /// If dropped half-way, some changes may have been applied; the next call finds out which.
     pub async fn bring<S: Auth>(
         &mut self,
         standby: &mut S,
@@ -146,7 +146,7 @@ impl Reconciler {
         self.recheck_at = self.recheck_at.map(|_| Instant::now());
     }
 
-    /// Users whose password the standby did not have after it was brought to what was wanted last.
+    /// Users whose password the standby still lacked after the last reconciliation.
     #[must_use]
     pub fn not_carried(&self) -> &BTreeSet<String> {
         &self.not_carried
@@ -210,7 +210,7 @@ impl Reconciler {
     ) -> Result<(), Failed> {
         for call in calls {
             tracing::debug!(call = call.kind(), "change the standby's users");
-            // Whatever happens to this call or to us, it may have been done.
+            // From here on the call may have been applied, even if it fails or we are cancelled.
             self.given.doubt(call);
         }
         let mut worst = None;
@@ -238,7 +238,7 @@ impl Reconciler {
         }
     }
 
-    /// Logs what changes who may use the standby at all.
+    /// Logs the calls that change who may use the standby at all.
     fn tell(&self, call: &AuthCall) {
         if *call == AuthCall::Enable {
             tracing::info!("enabled auth on the standby");
@@ -291,8 +291,9 @@ impl Reconciler {
             tracing::warn!(error = %failure, "the standby does not take a user, retrying");
         }
         self.trouble.send_replace(Some(failure.to_string()));
-        // A change whose answer was lost may still be under way through this endpoint. What is
-        // asked there next comes after it; another one is tried only if there is no answer.
+        // A change whose answer was lost may still be under way through this endpoint. The next
+        // request to it is ordered after that change; another endpoint is tried only if there is no
+        // answer.
         if failed.is_read && failure.suggests_another_endpoint() {
             if std::mem::take(&mut self.is_lost) {
                 self.late_until = Some(Instant::now() + LATE_AFTER);

@@ -1,5 +1,5 @@
-//! Compares the standby's keys with what the ledger knows of them, a page at a time between
-//! batches, and mends what others did to them. IO.
+//! Compares the standby's keys with the ledger, a page at a time between batches, and repairs
+//! changes that other clients made to them. IO.
 //!
 //! Nothing else writes the keys of a stream, so a difference is a client's mistake, or damage.
 //! A key that is missing or has another value is taken from the primary's client URLs, if they are
@@ -36,7 +36,7 @@ const MENDED_MAX: usize = 50;
 /// Comparisons for one request, as long as each of them mends something and leaves something.
 const PASSES_MAX: u32 = 5;
 
-/// When to look at what.
+/// The schedule and the progress of the checks.
 #[derive(Debug)]
 pub(super) struct Checks {
     every: Option<Duration>,
@@ -57,7 +57,7 @@ pub(super) struct Checks {
     damaged: Vec<Bytes>,
 }
 
-/// What a comparison of all keys found.
+/// The result of a comparison of all keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     pub keys: usize,
@@ -150,7 +150,7 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Compares everything now, and mends what differs, also users and roles.
+    /// Compares all keys, users and roles now, and repairs the differences.
     ///
     /// # Errors
     /// If another process writes the stream, or the standby refuses.
@@ -194,7 +194,7 @@ impl<S: Standby + Leases> Replica<S> {
     pub fn check_now(&mut self) {
         self.checks.asked = Some(0);
         self.checks.next = Instant::now();
-        // What was compared before the request does not count.
+        // Pages compared before the request do not count.
         self.checks.rest.clear();
         self.auth.read_again();
     }
@@ -254,7 +254,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.repair(done).await
     }
 
-    /// What differs in the next page, or in as much of it as is mended at once.
+    /// The differences in the next page, up to as many as are repaired at once.
     async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
         let Some(range) = self.checks.rest.pop() else {
             return Ok(Vec::new());
@@ -266,7 +266,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.checks.found.strayed += strayed.count();
         let last = page.last().filter(|_| !pages.is_over());
         let rest = last.and_then(|last| range.after(&last.key));
-        // What is added after these keys is seen with the next page.
+        // Keys added after these are seen with the next page.
         let end = rest.as_ref().map(|rest| rest.start().clone());
         let seen = end.and_then(|end| KeyRange::between(range.start().clone(), end));
         let seen = seen.unwrap_or_else(|| range.clone());

@@ -1,5 +1,5 @@
-//! Writes to the standby: the one place that advances a checkpoint, and that splits what is too
-//! large. IO.
+//! Writes to the standby: the one place that advances a checkpoint, and that splits oversized
+//! batches. IO.
 
 use std::time::SystemTime;
 

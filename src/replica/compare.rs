@@ -1,4 +1,4 @@
-//! What differs between a part of the standby and what the ledger knows of it. Pure.
+//! The differences between a range of the standby and the ledger. Pure.
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};
@@ -14,7 +14,7 @@ use crate::pipeline::scope::Scope;
 pub struct Difference {
     /// As the standby names it.
     pub name: Bytes,
-    /// As the primary names it, with what the ledger knows of it; None if it should not be there.
+    /// The key's name on the primary and its metadata in the ledger; None if it should not exist.
     pub expected: Option<(Bytes, KeyMeta)>,
     pub found: Found,
 }
@@ -60,8 +60,8 @@ pub fn differences(
     differences.collect()
 }
 
-/// The keys that the standby should have in a range: its names, the primary's, and what is known of
-/// them. Ascending.
+/// The keys that the standby should have in a range, ascending: the name on the standby, the name
+/// on the primary, and the metadata.
 pub fn known<'a>(
     scope: &'a Scope,
     state: &'a PrimaryState,

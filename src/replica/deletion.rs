@@ -1,7 +1,7 @@
 //! Deletes the keys of one entry that no transaction can name, in one revision of the standby. IO.
 //!
 //! ```text
-//! journals of the ledger; the checkpoint says what is under way     the keys are as before
+//! journals of the ledger; the checkpoint records the deletion       the keys are as before
 //! a lease of our own is granted, the keys are attached to it        the same values
 //! the checkpoint says that all of them are                          the entry is done from now on
 //! the lease is revoked                                              one revision: all are gone
@@ -45,7 +45,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         let Some(deletion) = self.checkpoint.deletion.clone() else {
             return Ok(Written::default());
         };
-        // Where a snapshot is due, it brings back what goes with the lease.
+        // If a snapshot is due, it restores the keys that are deleted with the lease.
         if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
             self.attach(&deletion).await?;
         }

@@ -29,7 +29,7 @@ pub enum End {
     #[error("entry {index} does not fit into a request of the standby: {failure}")]
     TooLarge {
         index: RaftIndex,
-        /// What the standby said, and the limit that is enough.
+        /// The standby's refusal, and a limit that would be high enough.
         failure: Failure,
     },
 }

@@ -4,9 +4,9 @@
 //! load makes small batches with little delay, a high load large ones, and no change of a key waits
 //! on a timer. An aligned standby gets a batch for each revision, and several of them in a chain.
 //!
-//! A batch that changes users waits until the standby has them: the checkpoint must not pass what
-//! only its entries know, such as the hash of a password. A new user costs the standby one hash of
-//! some 60 ms, every other change a commit.
+//! A batch that changes users waits until the standby has them: the checkpoint must not pass data
+//! that exists only in its entries, such as a password hash. A new user costs the standby one hash
+//! of some 60 ms, every other change a commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct Input<T = CommittedEntry> {
     /// Not bounded in number: entries count against the learner's limit in bytes until they are
     /// durable.
     pub entries: mpsc::UnboundedReceiver<Vec<T>>,
-    /// What the standby holds.
+    /// The last index that is durable in the standby.
     pub durable: watch::Sender<RaftIndex>,
     /// The primary's client URLs, if they are known, for values that another client has changed.
     pub primary: Option<Members>,
@@ -51,11 +51,11 @@ const FENCE_PERIOD: Duration = Duration::from_secs(3);
 /// How long an entry waits for the next revision without [`Input::hurry`].
 const HURRIED_AFTER: Duration = Duration::from_secs(1);
 
-/// What is due without an entry.
+/// The deadlines that apply while no entry arrives.
 struct Due {
     /// The next look at whether the stream is still ours.
     fence: Instant,
-    /// When to write what waits for a revision, if something does.
+    /// When to write the updates that wait for a revision, if there are any.
     held: Option<Instant>,
 }
 
@@ -163,7 +163,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Asks the pipeline for the next step, and shows what it has found.
+    /// Asks the pipeline for the next step, and reports disagreements and members of unknown
+    /// release.
     fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::PipelineError> {
         self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
@@ -189,7 +190,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Takes in what is new about how the primary applies entries.
+    /// Picks up new information on how the primary applies entries.
     fn take_judge(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
         if input.judge.has_changed().unwrap_or(false) {
             let judge = input.judge.borrow_and_update().clone()?;
@@ -207,7 +208,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ) -> Result<(), End> {
         let holds = !self.pipeline.open().is_empty();
         tokio::select! {
-            // What is held is still written.
+            // Updates that are held back are still written.
             () = stop.cancelled() => {}
             entries = input.entries.recv() => match entries {
                 Some(entries) => self.pipeline.push(entries),
@@ -225,10 +226,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Before the end, what waits for the next revision is written without one.
+    /// Before stopping, writes the updates that wait for the next revision without one.
     async fn write_held(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        // What changed nothing comes again with the log, and is not worth a revision that the
-        // primary does not have.
+        // Entries that changed nothing come again with the log, and are not worth a revision that
+        // the primary does not have.
         let is_worth = |update: &Update| !self.checkpoint.aligned || !update.change.is_empty();
         if !self.pipeline.open().iter().any(is_worth) {
             return Ok(());
@@ -353,7 +354,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Does what another process left undone, or could not do with what it was given.
+    /// Finishes the auth changes that an earlier process left undone, or lacked the means for.
     async fn begin_auth(&mut self, stop: &CancellationToken) -> Result<(), End> {
         if self.state().auth().is_used() {
             self.bring_auth(stop).await?;

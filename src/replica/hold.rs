@@ -51,7 +51,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Tells which members are to be asked what they run.
+    /// Publishes the members that must be asked for their release.
     pub(super) fn show_unknown(&self) {
         let unknown = self.pipeline.resolver.unknown_members();
         show_news(&self.shown.unknown, unknown);

@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Default)]
 pub struct Kept(Arc<Mutex<Book>>);
 
-/// What is known of each lease. Pure; the time is an argument.
+/// The renewal state of each lease. Pure; the time is an argument.
 #[derive(Debug, Default)]
 struct Book(BTreeMap<LeaseId, Renewed>);
 
@@ -54,7 +54,7 @@ impl Book {
         self.0.insert(lease, Renewed { ttl, at });
     }
 
-    /// Notes what came of renewals that were sent `at`; how many leases are gone.
+    /// Records the results of the renewals sent `at`; returns how many leases are gone.
     fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], at: Instant) -> usize {
         for (lease, ttl) in leases.iter().zip(ttls) {
             match (ttl, self.0.get_mut(lease)) {

@@ -11,7 +11,7 @@ use crate::pipeline::plan::Write;
 /// Keys in one transaction, and bytes of their names. So many need one level of nesting by default.
 const KEYS_MAX: usize = 3_900;
 const KEYS_BYTES_MAX: usize = 512 << 10;
-/// What a put takes in a request beside its key.
+/// The overhead of a put in a request, on top of its key.
 const PUT_BYTES: usize = 40;
 
 /// The caller writes [`Self::next_puts`] and reports to [`Self::settle`], until no puts are left.

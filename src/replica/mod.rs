@@ -7,9 +7,9 @@
 //!   Replica::apply    one update ---------+
 //! ```
 //!
-//! Every transaction holds writes, what they change in the ledger, and the next checkpoint. Users
-//! and roles, which no transaction carries, are brought from state to state before the checkpoint
-//! passes the entry that changed them.
+//! Every transaction holds writes, their ledger records, and the next checkpoint. Users and roles,
+//! which no transaction carries, are brought from state to state before the checkpoint passes the
+//! entry that changed them.
 //!
 //! The standby's keys have no leases: the ledger knows which key belongs to which lease, and the
 //! end of a lease deletes its keys in the batch. Only an entry that deletes more of them than one
@@ -132,7 +132,7 @@ pub struct Replica<S> {
     /// Lowered if the standby refuses a chain.
     chain_bytes_max: usize,
     ledger: Ledger,
-    /// Holds the primary state, which is ahead of the checkpoint by what is not written yet.
+    /// Holds the primary state, which is ahead of the checkpoint by the updates not yet written.
     pipeline: Pipeline,
     auth: Reconciler,
     milestones: Milestones,

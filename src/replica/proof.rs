@@ -81,7 +81,7 @@ enum Word {
     Different(Difference),
 }
 
-/// The standby is not what the primary is.
+/// The standby has diverged from the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the standby differs from the primary: at index {index} member {member} has revision \
@@ -106,7 +106,7 @@ pub struct Agreement {
 
 #[derive(Clone, Debug, Default)]
 pub struct Proof {
-    /// What each said last, how often in a row, and when.
+    /// Each member's last result, how many times in a row it gave it, and when.
     said: BTreeMap<MemberId, (Word, u32, Instant)>,
     /// The highest index that a member named as committed; none while no member answers.
     pub committed: Option<RaftIndex>,
@@ -115,12 +115,12 @@ pub struct Proof {
 
 /// As often must a member say that it differs.
 const PERSISTENT: u32 = 3;
-/// What a member said earlier does not count any more.
+/// A member's result no longer counts after this time.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 impl Proof {
-    /// Takes what the members said, which the history reaches as far as it will. `held`: what the
-    /// standby held before they were asked.
+    /// Records the members' readings, once the history has caught up with them as far as it will.
+    /// `held`: the standby's durable index before they were asked.
     pub fn note(
         &mut self,
         now: Instant,
@@ -137,7 +137,7 @@ impl Proof {
             let Some(word) = history.compare(reading) else {
                 continue;
             };
-            // A primary that was put back agrees with what we had long ago.
+            // A primary that was rolled back still agrees with an old part of our history.
             if word == Word::Same && self.committed >= Some(held) {
                 self.last = Some(Agreement {
                     at: now,
@@ -259,7 +259,7 @@ mod tests {
             // The revision of the next entry shows early.
             ((12, 12, 8), (13, 12, 8), None),
             ((13, 12, 8), (13, 13, 8), None),
-            // Beyond what was committed, or before what was applied.
+            // A revision beyond the committed index, or before the applied one.
             ((12, 12, 9), (13, 13, 9), different),
             ((13, 13, 7), (14, 14, 7), different),
             // Not in the history.
@@ -321,7 +321,7 @@ mod tests {
             .last
             .map(|last| (last.index.0, last.revision.0, last.member.0));
         assert_eq!(agreed, Some((17, 10, 1)));
-        // One that was put back to index 12 has what we had there.
+        // A member rolled back to index 12 has the revision that we had there.
         let old = [reading(1, (12, 12, 7), (12, 12, 7))];
         proof.last = None;
         proof.note(now, (&history(), RaftIndex(17)), &old);

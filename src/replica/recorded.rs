@@ -1,4 +1,4 @@
-//! What the ledger of a stream says while the stream goes on. IO.
+//! Reads the ledger of a stream while the stream goes on. IO.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ pub async fn state_at<S: Standby>(
     Ok(loaded.state)
 }
 
-/// Reads the ledger, or what it says of leases and users.
+/// Reads the whole ledger, or only its leases and users.
 ///
 /// # Errors
 /// If the standby has no such stream or refuses to be read; with [`Exit::CannotResume`] if the

@@ -1,7 +1,7 @@
 //! Makes the old primary the standby of the cluster that took its place. IO.
 //!
 //! ```text
-//! keys off their leases --> what it holds, as a ledger --> checkpoint: a snapshot is due
+//! keys off their leases --> its state, as a ledger --> checkpoint: a snapshot is due
 //! ```
 //!
 //! Its leases ran out while it was frozen. A moment after it takes writes again they would end, and
@@ -29,10 +29,10 @@ use crate::pipeline::resolve::PrimaryState;
 pub struct Rejoining<S> {
     writer: Writer<S>,
     stream: String,
-    /// What its checkpoint is to say in the end.
+    /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
     batch: u64,
-    /// What it kept of earlier ledgers is gone.
+    /// True once the records of earlier ledgers are deleted.
     is_cleared: bool,
     txn_ops_max: usize,
 }
@@ -41,7 +41,7 @@ pub struct Rejoining<S> {
 const LEDGER_BYTES_MAX: usize = 512 << 10;
 
 impl<S: Standby> Rejoining<S> {
-    /// Looks at what records of the stream it has. Writes nothing, so it may be frozen.
+    /// Reads the stream's records in the old primary. Writes nothing, so that may be frozen.
     pub async fn begin(
         mut standby: S,
         stream: &str,

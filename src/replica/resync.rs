@@ -1,4 +1,4 @@
-//! Makes a stream begin with a snapshot of the primary again, whatever its checkpoint says.
+//! Makes a stream begin with a snapshot of the primary again, regardless of its checkpoint.
 
 use std::time::Duration;
 
@@ -42,8 +42,8 @@ const FIRST_WAIT: Duration = Duration::from_millis(5);
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
 
 /// Marks the stream: the next process compares a snapshot of the primary with the standby's own
-/// keys. A running one is fenced by it. Until then the standby can be promoted as what it is.
-/// Returns the checkpoint that was taken back.
+/// keys. A running one is fenced by it. Until then the standby can be promoted as it is. Returns
+/// the checkpoint that was taken back.
 ///
 /// # Errors
 /// [`ResyncError`]. Nothing is changed then, unless an answer was lost; doing it again does no
@@ -73,7 +73,7 @@ pub async fn disown<S: Standby>(
 }
 
 /// Ends a process that writes the stream without the lock, as release 61993ad and a replay do. A
-/// checkpoint that it moves all the time leaves no time to load what the standby holds.
+/// checkpoint that it moves all the time leaves no time to load the standby's state.
 pub async fn supersede<S: Standby>(
     standby: &mut S,
     stream: &str,

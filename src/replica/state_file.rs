@@ -1,4 +1,4 @@
-//! Writes down what is known of the primary, without values: one JSON object per line.
+//! Writes the primary state to a file, without values: one JSON object per line.
 //!
 //! | line | fields |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! What a replica shows of itself.
+//! The status that a replica publishes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
 
-/// Where a replica shows what it does; clones show the same.
+/// The channels on which a replica publishes its status; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Shown {
     pub follow: watch::Sender<View>,
@@ -103,7 +103,7 @@ pub struct View {
 pub struct BatchView {
     pub entries: usize,
     pub ops: usize,
-    /// Upper bound of what keys and values take in a request.
+    /// Upper bound on the size of the keys and values in a request.
     pub bytes: usize,
     /// From sending it to knowing that it is in the standby.
     pub took: Duration,

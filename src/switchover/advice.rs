@@ -1,6 +1,6 @@
-//! What clients see after a promotion, by what they are. Pure.
+//! How a promotion affects each kind of client. Pure.
 
-/// How the standby's revision stands to what clients have seen on the primary.
+/// How the standby's revision compares with those that clients have seen on the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Advice {

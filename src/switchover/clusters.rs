@@ -29,7 +29,7 @@ pub struct Clusters {
     pub force: bool,
 }
 
-/// What is left of a primary, beside members that answer.
+/// The files that are left of a primary, apart from members that answer.
 #[derive(Clone, Debug, Default)]
 pub struct Remains {
     /// Data directories of stopped members.
@@ -154,7 +154,7 @@ impl Clusters {
         Fatal::new(Exit::Failed, message)
     }
 
-    /// What lets the primary take writes again without asking any standby.
+    /// Tells the operator how to unfreeze the primary without asking any standby.
     pub(super) fn disarm(&self) -> String {
         let primary = self.primary.as_ref();
         let etcdctl = primary.map_or("etcdctl".to_owned(), |primary| primary.reached.etcdctl());

@@ -26,7 +26,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::{replay, replica};
 
-/// What to do about entries that cannot be had.
+/// The remedy for entries that cannot be fetched.
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
                       entries with --accept-loss";
 
@@ -116,7 +116,7 @@ pub(super) fn can_complete(clusters: &Clusters, known: &Known) -> bool {
     !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
 }
 
-/// Refuses at once what would fail after the question.
+/// Fails early if the drain would fail after the operator has confirmed.
 pub(super) fn check_survivor(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))

@@ -1,7 +1,7 @@
-//! Fetches the database of a running primary, and what only a running member tells. IO.
+//! Fetches the database of a running primary, and the metadata that only a running member has. IO.
 //!
 //! From 3.5 on a database says up to which entry it goes, and of which term that is. Up to 3.4
-//! there is no term. It follows from what the member says before and after the snapshot: terms only
+//! there is no term. It follows from the member's status before and after the snapshot: terms only
 //! rise, so an entry that was applied between two of the same term has that term. For this some key
 //! must be written after the first answer, or have been the last thing that was.
 //!
@@ -27,7 +27,7 @@ use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile, Raft};
 
-/// What a database alone does not tell, as far as it is known.
+/// The metadata that a database alone does not hold, as far as it is known.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
     pub(super) cluster: ClusterId,
@@ -35,7 +35,7 @@ pub(super) struct Origin {
     around: Option<Around>,
 }
 
-/// What a member said before its snapshot, and still after it.
+/// A member's answers that were the same before and after its snapshot.
 #[derive(Clone, Debug)]
 struct Around {
     members: Vec<Member>,

@@ -1,4 +1,4 @@
-//! `promote --forget`: removes what is ours from a promoted cluster. IO.
+//! `promote --forget`: removes our keys and our user from a promoted cluster. IO.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 
@@ -12,8 +12,8 @@ use crate::pipeline::reserved;
 use crate::replica::promoted_user;
 use crate::replica::standby::{Auth as _, Etcd, Guard};
 
-/// Removes the stream's records and our user. Without them the old primary cannot be made a
-/// standby by what differs.
+/// Removes the stream's records and our user. Without them the old primary cannot become a standby
+/// by receiving only the differences.
 pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
     let (client, mut standby, _) = clusters.let_in().await?;

@@ -10,7 +10,7 @@ use crate::etcd::version::Version;
 use crate::exit::Fatal;
 use crate::pipeline::freeze;
 
-/// What freezes it, in this order: then nothing is let through between the two, on any release.
+/// The alarms that freeze a cluster. In this order no write slips between the two, on any release.
 const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 
 impl Cluster {

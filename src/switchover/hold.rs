@@ -11,7 +11,7 @@ use crate::replica::{Kept, Wanted, state_at};
 /// Between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
-/// Renews leases beside whatever else is done, until this is dropped.
+/// Renews leases in the background until the handle is dropped.
 pub(super) fn keep_leases(clusters: &Clusters, kept: &Kept) -> AbortOnDropHandle<()> {
     let (options, kept) = (clusters.clone(), kept.clone());
     AbortOnDropHandle::new(tokio::spawn(async move { renew(&options, &kept).await }))

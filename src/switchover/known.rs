@@ -1,4 +1,4 @@
-//! What a promotion finds. Pure, but for the question whether the standby has room.
+//! The facts that a promotion starts from. Pure, except for asking whether the standby has room.
 
 use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
@@ -7,7 +7,7 @@ use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::pipeline::RIDING_MAX;
 use crate::replica::standby::{Guard, Leases};
 
-/// What is known before anything is changed.
+/// The facts gathered before anything is changed.
 #[derive(Debug)]
 pub struct Known {
     pub cluster: ClusterId,
@@ -55,7 +55,7 @@ pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
     (held.frozen.is_none() && held.backlog > RIDING_MAX as u64).then_some(held.backlog)
 }
 
-/// What is said of such a standby that is promoted all the same.
+/// The warning for such a standby if it is promoted anyway.
 pub(super) const BETWEEN_STATES: &str =
     "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
 

@@ -8,7 +8,7 @@ use super::survey::Survey;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 
-/// Finds out what there is to promote. Changes nothing.
+/// Inspects the standby that is to be promoted. Changes nothing.
 pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;

@@ -6,7 +6,7 @@
 //! the leader last.
 //!
 //! # Source
-//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on what is compacted.
+//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on the compact revision.
 
 use std::time::Duration;
 
@@ -163,7 +163,7 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
     Ok((peers, unreachable))
 }
 
-/// What each holds at one revision.
+/// Reads each member's digest at one common revision.
 async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
     let mut revision = i64::MAX;
     for peer in peers {

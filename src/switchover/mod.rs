@@ -1,7 +1,7 @@
-//! The verbs of a switch-over: what each finds, does and says. IO.
+//! The commands of a switch-over: their checks, steps and reports. IO.
 //!
-//! The standby is written through [`crate::replica`] only; here is what surrounds that: what a lost
-//! primary still tells, whether to go on at all, and what clients must do afterwards.
+//! The standby is written through [`crate::replica`] only. This module does the rest: it recovers
+//! entries from a lost primary, decides whether to go on at all, and advises clients.
 
 mod abort;
 mod advice;

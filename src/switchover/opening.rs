@@ -18,7 +18,7 @@ pub struct Opened {
     pub clients: Advice,
 }
 
-/// What clients leave behind.
+/// The primary that clients are leaving.
 #[derive(Clone, Copy, Debug)]
 pub struct Primary {
     /// The last revision that they may have seen there.
@@ -28,8 +28,9 @@ pub struct Primary {
     pub can_go_on: bool,
 }
 
-/// Opens a standby for the clients of `primary`, unless that does not rest. `after` is what they
-/// need not wait for, and says how that went. `user` is the stream's, if it has a password.
+/// Opens a standby for the clients of `primary`, unless that does not rest. `after` is the work
+/// that they need not wait for; it reports its own result. `user` is the stream's, if it has a
+/// password.
 ///
 /// # Errors
 /// If the standby refuses, another process goes on with the promotion, or keys are missing that the
@@ -57,7 +58,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     // Clients have seen no revision that the standby does not have.
     let (is_aligned, is_whole) = (checkpoint.aligned, checkpoint.revision.0 == seen);
     if promoting.record().step != Step::Open {
-        // First what takes long: leases run out meanwhile.
+        // The slow steps come first, as leases run out meanwhile.
         if is_aligned {
             make_up_for_merged(promoting, seen, steps).await?;
         }
@@ -120,7 +121,8 @@ async fn make_up_for_merged<S: Standby>(
     Ok(())
 }
 
-/// What clients see of it. `is_whole` if they have seen no revision that the standby does not have.
+/// How the promotion affects clients. `is_whole` if they have seen no revision that the standby
+/// does not have.
 fn advice(record: &Promotion, is_whole: bool) -> Advice {
     let is_aligned = record.checkpoint.aligned;
     let is_merged = record.checkpoint.lacks_history() || record.rewritten_keys > 0;

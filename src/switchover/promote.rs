@@ -24,7 +24,7 @@ const INDEX_RAISED_MAX: u64 = 50_000;
 /// Revisions that clients may have seen beyond the last known one.
 const UNSEEN_REVISIONS: i64 = 5_000;
 
-/// Promotes what [`super::look`] found; `show` hears each step that is done.
+/// Promotes the standby that [`super::look`] inspected; `show` is called for each finished step.
 ///
 /// # Errors
 /// [`Fatal`]; the same command goes on where this one ended.

@@ -1,5 +1,5 @@
-//! What comes before a primary is frozen: is it ready for that, does the standby follow, and all
-//! that can be done while clients write. IO.
+//! The steps before a primary is frozen: checks that it is ready and that the standby follows, and
+//! all the work that can be done while clients write. IO.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::pipeline::{freeze, question, reserved};
 use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Kept, leases_of, shortfall};
 
-/// What a standby may be behind when the primary is frozen, and how long it has to get there.
+/// How far a standby may lag when the primary is frozen, and how long it has to get there.
 const CLOSE: Duration = Duration::from_secs(2);
 /// While it is further behind than this and catches up fast, the freeze waits, so clients need not.
 const CLOSEST: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ const OWED_LIMIT: i64 = 50_000;
 const GAP_MIN: i64 = 500;
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
 const EXACT_WITHIN: Duration = Duration::from_secs(45);
-/// What the primary's clients may write between the preparation and the freeze.
+/// Allowance for client writes to the primary between the preparation and the freeze.
 const MARGIN: i64 = 20_000;
 /// When half of that may be written, it is prepared again. A primary can be too fast for that.
 const FRESH_ENTRIES: u64 = 10_000;
@@ -82,9 +82,9 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Known) -> Result<Cours
     wait_for_standby(clusters, &primary, Course::Exact).await
 }
 
-/// Waits until the standby gets what the primary writes within a moment: the primary is not
-/// frozen for longer than that. Ends early if only merged revisions can get it there, unless
-/// `course` allows them.
+/// Waits until the standby receives the primary's writes within a moment: the primary is not frozen
+/// for longer than that. Ends early if only merged revisions can get it there, unless `course`
+/// allows them.
 async fn wait_for_standby(
     clusters: &Clusters,
     primary: &Cluster,
@@ -138,7 +138,7 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
     let mut behind_before = 2 * CLOSE;
     loop {
         let asked = Instant::now();
-        // The question is an entry of the log, and so it is what the standby must get.
+        // The question is itself a log entry, so it marks the point that the standby must reach.
         let question = question::member(fastrand::u32(..));
         check_alarms(&primary.alarms_asked_as(question).await?)?;
         let goal = match watched::is_watched(&mut standby, &clusters.stream).await? {
@@ -196,7 +196,7 @@ async fn bring_close(
     }
 }
 
-/// What a switch-over would mean for clients now, and which users could not log in.
+/// How a switch-over would affect clients now, and which users could not log in.
 pub async fn clients(
     clusters: &Clusters,
     course: Course,
@@ -210,7 +210,7 @@ pub async fn clients(
     Ok((advice, found.locked_out))
 }
 
-/// Does what takes long and disturbs no client, and ends with a standby that follows closely.
+/// Does the slow work that disturbs no client, and ends with a standby that follows closely.
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,

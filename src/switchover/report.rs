@@ -1,11 +1,11 @@
-//! What a promotion found and did. Pure.
+//! The report of a promotion. Pure.
 
 use super::advice::Advice;
 use super::steps::Done;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
 
-/// What a promotion found and did, fit to be kept as evidence.
+/// The findings and steps of a promotion, fit to be kept as evidence.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Report {
     pub stream: String,
@@ -16,7 +16,7 @@ pub struct Report {
     pub revision: i64,
     /// When it was written, in seconds since 1970.
     pub written_at: u64,
-    /// Entries that came from what was left of the primary.
+    /// Entries recovered from the remains of the primary.
     pub brought_over: u64,
     /// Entries that a surviving member knows to be committed and the standby lacks; None if no
     /// member was asked or answered. The real loss may be larger.

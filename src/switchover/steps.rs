@@ -1,4 +1,4 @@
-//! What was done, and how long it took.
+//! The finished steps of a command, and how long each took.
 
 use std::time::Instant;
 

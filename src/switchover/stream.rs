@@ -1,4 +1,4 @@
-//! What verbs do with a stream that others write, or that they write for a short time. IO.
+//! How commands access a stream that another process writes, or that they write briefly. IO.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What the members of a primary still tell on their client URLs.
+//! Queries the members of a primary that still answer on their client URLs.
 //!
 //! A member without a quorum answers `Status` at once, and no linearizable read.
 //!
@@ -62,7 +62,7 @@ impl Answer {
     }
 }
 
-/// What was asked of each endpoint, and what came of it.
+/// Each endpoint that was asked, with its answer or error.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Survey {
     pub members: Vec<(String, Result<Answer, String>)>,
@@ -84,7 +84,7 @@ impl Survey {
         members.filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
-    /// What members say that let us in.
+    /// The statuses of the members that let us in.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.answers().filter_map(|answer| answer.status.as_ref())
     }
@@ -189,7 +189,7 @@ async fn ask(member: &Cluster) -> Result<Answer, String> {
     Ok(Answer { status, has_quorum })
 }
 
-/// What the member says of itself; None if it does not let us in.
+/// The member's status; None if it does not let us in.
 async fn status(member: &Cluster) -> Result<Option<Status>, String> {
     let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
     let connection = member.link().await.map_err(silent)?;

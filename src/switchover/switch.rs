@@ -33,7 +33,7 @@ const FROZEN_MAX: Duration = Duration::from_secs(10);
 const TAKEN_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What keeps a primary frozen that was to take writes again.
+/// Why a primary stays frozen after we tried to thaw it.
 enum Left {
     Nothing,
     /// Another switch-over to this standby, or to another one.
@@ -111,7 +111,7 @@ async fn switch_alone(
     Ok(report)
 }
 
-/// What clients wait for. The primary may be frozen for these members already.
+/// The part that clients wait for. The primary may be frozen for these members already.
 async fn freeze_and_open(
     clusters: &Clusters,
     primary: &Cluster,
@@ -205,8 +205,8 @@ async fn freeze(
     }
 }
 
-/// Clears our own alarms after an error, unless another run promotes the standby, and says
-/// what came of it.
+/// Clears our own alarms after an error, unless another run promotes the standby, and reports the
+/// result.
 async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let now = match Box::pin(thaw_own(clusters, own)).await {
         Ok(Left::Nothing) => {

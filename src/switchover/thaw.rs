@@ -21,7 +21,7 @@ use crate::replica::standby::{Etcd, Failure, Leases as _, Standby as _};
 
 /// How long the lease outlives a process that ended in between, in seconds.
 const TTL: u32 = 10;
-/// What is left of that when the last request is sent.
+/// How much of the TTL must be left when the last request is sent.
 const MARGIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long a standby that was just fenced may fail to answer: its leader may have changed.

@@ -1,4 +1,4 @@
-//! Notices a primary that was restored from a backup, whatever its keys look like. IO.
+//! Notices a primary that was restored from a backup, even if its keys look unchanged. IO.
 //!
 //! Each revision takes an entry of the log, so the lead of the raft index over the revision never
 //! falls. A restore begins the log anew and keeps the revision, or bumps it.

@@ -66,7 +66,7 @@ pub(super) struct Mirror {
     pub(super) live: Census,
     pub(super) unreadable: BTreeSet<Bytes>,
     pub(super) too_large: BTreeSet<Bytes>,
-    /// Keys that the standby has lost, whatever the ledger says.
+    /// Keys that the standby has lost, even if the ledger lists them.
     damaged: BTreeSet<Bytes>,
     pub(super) fixed: u64,
     pub(super) identity: Identity,

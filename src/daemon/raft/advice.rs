@@ -1,4 +1,4 @@
-//! What a person is to do whose primary does not list this process. Pure.
+//! Advice for an operator whose primary does not list this process. Pure.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! The peer port, bound for a whole turn of a replica. IO.
 //!
 //! ```text
-//! closed --the standby does not answer--> open: says what every member is asked, no more
+//! closed --the standby does not answer--> open: answers the queries all members get, no more
 //!   |                                       |
 //!   +--the lock is ours--> open: a learner <+   another replica has the lock: closed again
 //! ```
@@ -38,7 +38,7 @@ pub(super) struct Door {
 }
 
 impl Door {
-    /// A closed one, and what will come through it.
+    /// A closed door, and the receiving end of its traffic.
     pub(super) fn new(
         config: &Config,
         peers: &Peers,

@@ -112,7 +112,7 @@ impl App {
         Ok(Break(Some(error.halt())))
     }
 
-    /// Empties the standby of what is in scope, for the primary's log from its first entry.
+    /// Empties the standby of all keys in scope, for the primary's log from its first entry.
     pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Option<Halt>> {
         match self.turn.unless_stopped(Box::pin(replica.restart())).await {
             Some(Ok(())) => Continue(()),

@@ -1,4 +1,4 @@
-//! Meets the primary: finds this process among its members. Waits for whatever waiting can bring.
+//! Meets the primary: finds this process among its members. Retries as long as that can help.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -27,14 +27,14 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// Finds out again and again which member of the primary we are, so that the transport can say what
-/// each member is asked.
+/// Finds out again and again which member of the primary we are, so that the transport can answer
+/// the queries that every member gets.
 pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallible {
     loop {
         let found = match look_up(peers).await {
             Ok(Lookup::Found(found)) => Some(found),
             Err(join::JoinError::Voter { found, .. }) => Some(*found),
-            // The replica with the lock says what is wrong.
+            // The replica with the lock reports the error.
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         };
         if let Some(found) = found {
@@ -134,7 +134,7 @@ impl App {
     }
 }
 
-/// Why the primary does not take this process for its learner, and what to do about it.
+/// Why the primary does not take this process for its learner, and how to fix that.
 async fn how_to_add(
     config: &Config,
     peers: &Peers,

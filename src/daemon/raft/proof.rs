@@ -1,5 +1,4 @@
-//! Asks the primary's client URLs, again and again, whether the standby follows what the primary
-//! is. IO.
+//! Keeps checking on the primary's client URLs that the standby has not diverged from it. IO.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,13 +31,13 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
         }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
-            // What the standby does not hold by then is compared another time.
+            // Entries that the standby lacks by then are compared in a later round.
             let follows = history.wait_for(|history| history.last() >= committed);
             let _late = tokio::time::timeout(PERIOD, follows).await;
         }
         if phase.has_changed().unwrap_or_default() {
             phase.mark_unchanged();
-            // What was proven of one state says nothing of the one that a snapshot made.
+            // A proof for the previous state does not hold for the one that a snapshot installed.
             proof = Proof::default();
         }
         if asked.elapsed() <= ROUND_MAX {

@@ -16,7 +16,7 @@ use crate::peer::join::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
 use crate::pipeline::{Answer, Judge, Seen, Span, Started};
 
-/// What the primary ran when we joined.
+/// The primary's release when we joined.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Release {
     version: Version,
@@ -29,13 +29,13 @@ pub(super) struct Asking {
     pub(super) learner: watch::Receiver<learner::LearnerView>,
 }
 
-/// Time between two looks at what the members run, for the log.
+/// Time between two checks of the members' releases, for the log.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Until a member that did not answer is asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Another release than before counts if it is named once more after this time: by then the log has
-/// the start of the member that named it first, and what was committed by then was heard from the
-/// leader.
+/// the start of the member that named it first, and the leader has told us the commit index of that
+/// moment.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
 /// For so long a member is asked that is not known to have started: it may be gone for good.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl Release {
         Ok(Self { version, rules })
     }
 
-    /// What is known before members are asked again.
+    /// The releases known before members are asked again.
     pub(super) fn seen(self) -> Seen {
         Seen {
             running: Span::one(self.version),
@@ -63,8 +63,7 @@ impl Release {
         }
     }
 
-    /// Asks members what they run as soon as that is not known, until the replica does not listen
-    /// any more.
+    /// Asks a member for its release as soon as that is unknown, until the replica stops listening.
     pub(super) async fn follow(
         self,
         asking: Asking,
@@ -122,7 +121,7 @@ fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
 impl Asking {
     /// Asks until there is an answer that counts.
     async fn ask(mut self, member: MemberId, started: Started) -> Answer {
-        // Only a leader says what was committed before the question.
+        // Only a leader can tell the commit index from before the question.
         let heard = self.learner.wait_for(|view| view.leader.is_some()).await;
         let _stopped = heard.map(drop);
         let before = started.before.filter(|span| span.lowest == span.highest);

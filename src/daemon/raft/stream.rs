@@ -1,4 +1,4 @@
-//! Runs a stream: brings to the standby what the learner delivers.
+//! Runs a stream: writes the learner's deliveries to the standby.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::replica::standby::Etcd;
 use crate::replica::{self, Replica, state_file};
 use crate::status::Phase;
 
-/// What stays the same for the life of the process.
+/// The values that stay the same for the life of the process.
 pub(super) struct Session {
     pub(super) us: MemberId,
     pub(super) judge: watch::Receiver<Result<Judge, UnknownVersion>>,
@@ -181,7 +181,7 @@ impl App {
             ended = &mut following => end = Some(ended),
             next = self.forward(session, &mut source.deliveries, entries_in) => {
                 delivery = next;
-                // What came before it still goes to the standby; then following ends by itself.
+                // Earlier entries still go to the standby; then following ends by itself.
                 end = self.turn.unless_stopped(&mut following).await;
             }
         }

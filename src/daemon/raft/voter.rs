@@ -1,4 +1,4 @@
-//! What this process does once the primary counts it as a voter: it has itself removed. IO.
+//! Gets this process removed from the primary if it has been made a voter. IO.
 //!
 //! No leader is elected with its help, so a primary of one member that is restarted would never
 //! have one again, and one of three would not survive the loss of its leader. Acknowledging at once
@@ -113,7 +113,7 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
 }
 
 /// Acknowledges everything until the primary has removed this member, and leaves the standby as it
-/// is: what was acknowledged may be lost here, and the leader does not send it again. Returns if
+/// is: acknowledged entries may be lost here, and the leader does not send them again. Returns if
 /// the process is told to stop.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! The first contact with a standby: who is it, what does it hold, may this stream write to it?
+//! The first contact with a standby: its identity, its contents, and whether this stream may write.
 
 use super::others;
 use super::refusal::{Claim, ContactError, failed};

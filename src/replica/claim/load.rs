@@ -46,7 +46,7 @@ pub(in crate::replica) async fn ledger_of<S: Standby>(
     })
 }
 
-/// What the standby holds of the primary; none if told to stop. Waits while it does not answer.
+/// Loads the primary state from the standby; none if told to stop. Waits while it does not answer.
 pub(super) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -114,7 +114,7 @@ async fn load_held<S: Standby>(
     }
 }
 
-/// What the standby holds once a deletion is done that was under way when it was loaded.
+/// Reloads the state after finishing a deletion that was under way at the first load.
 pub(super) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,

@@ -1,7 +1,7 @@
 //! From the first question to a standby to the right to write it. IO.
 //!
 //! ```text
-//! Found::search: may this stream write, what does the standby hold?   reads
+//! Found::search: may this stream write? load the standby's state       reads
 //! Found::take:   a checkpoint in our own name                          writes
 //! ```
 //!
@@ -42,12 +42,12 @@ pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
 pub(super) use refusal::failed;
 pub use refusal::{Claim, ContactError, if_unreadable};
 
-/// What is said of endpoints that are wrong, whatever runs there.
+/// Parts of the error messages that already explain why an endpoint is wrong.
 const EXPLAINED: [&str; 3] = ["cannot resolve", "looks like a peer port", " speaks "];
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// A standby that this stream may write, and what it holds. Nothing is written yet.
+/// A standby that this stream may write, with the state loaded from it. Nothing is written yet.
 #[derive(Debug)]
 pub struct Found<S> {
     standby: S,
@@ -58,8 +58,8 @@ pub struct Found<S> {
 }
 
 impl<S: Standby> Found<S> {
-    /// Asks the standby whether it may be written, and loads what it holds. Waits while it does not
-    /// answer, `show` hears for what; none if told to stop.
+    /// Asks the standby whether it may be written, and loads its state; none if told to stop. Waits
+    /// while it does not answer, and passes the reason to `show`.
     pub async fn search(
         mut standby: S,
         options: Options,
@@ -157,10 +157,10 @@ impl<S: Standby + Leases> Found<S> {
         checkpoint.batch = 0;
         let key = reserved::checkpoint_key(&options.stream);
         let mut writer = Writer::new(standby, key, contact.guard, shown.trouble.clone());
-        // What was read is what is there: each record of the ledger is written together with the
-        // checkpoint, which this transaction compares. It would cost an aligned standby a revision:
-        // once it is one, the lock keeps others away until the first batch.
-        // The last batch of another process may have come after the first question.
+        // The state that we read is still current: each record of the ledger is written together
+        // with the checkpoint, which this transaction compares. It would cost an aligned standby a
+        // revision: once it is one, the lock keeps others away until the first batch. The last
+        // batch of another process may have come after the first question.
         let known = writer.written_at().unwrap_or_default();
         let mut at = known.max(contact.revision);
         let is_first = contact.guard == Guard::NothingThere;
@@ -211,8 +211,8 @@ impl<S: Standby + Leases> Found<S> {
     }
 }
 
-/// The checkpoint in our own name. If a snapshot is only asked for, it still says what the standby
-/// holds until that is there.
+/// The checkpoint in our own name. If a snapshot is only asked for, it keeps describing the
+/// standby's contents until the snapshot arrives.
 fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     match &contact.checkpoint {
         Some(held) if held.resync && checkpoint.is_by_content() => Checkpoint {
@@ -226,8 +226,8 @@ fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     }
 }
 
-/// Finishes a deletion, if the stored checkpoint has one: the standby's revision then, and what it
-/// holds. None if told to stop.
+/// Finishes a deletion, if the stored checkpoint has one, and returns the standby's revision and
+/// state afterwards. None if told to stop.
 async fn finish<S: Standby + Leases>(
     writer: &mut Writer<S>,
     options: &Options,

@@ -21,7 +21,7 @@ pub(super) struct Sharing {
 /// A stream but this one whose checkpoint says that it writes to the same keys.
 ///
 /// # Errors
-/// [`ContactError::Unreadable`] for a checkpoint that does not say what its stream writes to.
+/// [`ContactError::Unreadable`] for a checkpoint that does not tell which keys its stream writes.
 pub(super) async fn sharing<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -46,7 +46,7 @@ pub(super) async fn sharing<S: Standby>(
                 KeyRange::prefix(&reserved::stream_prefix(stream).into())
             }
         };
-        // Whatever is left begins after what was found.
+        // The rest of the range begins after the records just found.
         rest = range.without(&after).pop().filter(|left| {
             let is_after = |end: &Bytes| left.start() >= end;
             after.end().is_some_and(is_after)

@@ -1,4 +1,4 @@
-//! What a stream may ask of a standby, and why it is refused. Pure.
+//! A stream's claim on a standby, and the reasons to refuse it. Pure.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,7 +13,7 @@ use crate::pipeline::resolve::ShownKey;
 use crate::pipeline::scope::{self, Scope};
 use crate::replica::standby::Failure;
 
-/// What a process is about to do with a standby.
+/// How a process intends to use a standby.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim<'a> {
     pub stream: &'a str,
@@ -154,8 +154,8 @@ impl ContactError {
     }
 }
 
-/// What to do about a checkpoint that cannot be read. Clients may use the cluster that has it, so
-/// no operator is told to delete its keys.
+/// The remedy for a checkpoint that cannot be read. Clients may use the cluster that has it, so no
+/// operator is told to delete its keys.
 #[must_use]
 pub fn if_unreadable(stream: &str) -> String {
     format!(

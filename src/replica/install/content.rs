@@ -1,4 +1,4 @@
-//! What the standby's own keys tell, where no ledger counts. IO.
+//! Builds a state from the standby's own keys, for when there is no ledger to trust. IO.
 
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, Settings};
@@ -6,8 +6,8 @@ use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
 use crate::replica::writer::{WriteError, Writer};
 
-/// What the standby itself holds in `scope`, under the primary's names, as a state that knows
-/// values, and no revisions.
+/// Reads the standby's keys in `scope`, under the primary's names, into a state that knows their
+/// values but not their revisions.
 ///
 /// # Errors
 /// [`WriteError::Refused`] if the standby refuses to be read; other failures are waited out.

@@ -18,7 +18,7 @@ const OPS_MAX: usize = 1_000;
 /// Keys in one part, so that even where nothing differs the progress is seen.
 const COMPARED_MAX: usize = 50_000;
 const LEASES_MAX: usize = 20_000;
-/// What a row costs in a request beside its key, twice, and its value.
+/// The overhead of a row in a request, on top of its key (twice) and its value.
 const ROW_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

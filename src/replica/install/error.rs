@@ -7,7 +7,7 @@ use crate::replica::standby::Failure;
 use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
 
-/// Why a snapshot was not installed. What was written of it is in the ledger, so the next
+/// Why a snapshot was not installed. The part already written is in the ledger, so the next
 /// installation goes on from there.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
@@ -22,9 +22,9 @@ pub enum InstallError {
          cluster, or was damaged"
     )]
     Index {
-        /// What the leader said.
+        /// The index in the leader's message.
         said: RaftIndex,
-        /// What the database says.
+        /// The index in the database.
         found: RaftIndex,
     },
     /// The primary went back.
@@ -39,7 +39,7 @@ pub enum InstallError {
         /// The checkpoint's.
         held: Revision,
     },
-    /// The primary wrote otherwise what it had written before.
+    /// The primary has rewritten a revision that the standby already holds.
     #[error(
         "the snapshot differs in {key} as written at revision {revision} from the standby, which holds the \
          primary up to revision {held}: the primary was restored from a backup, or old files \

@@ -1,19 +1,19 @@
-//! Brings the standby to the state of a snapshot of the primary, by writing what differs.
+//! Brings the standby to the state of a snapshot of the primary, by writing the differences.
 //!
 //! ```text
 //! database --read--> Contents --+
 //!                               +--Diff--> Update, Update, .. --commit--> standby
-//! what the standby holds -------+
+//! the standby's state ----------+
 //! ```
 //!
-//! - What the standby holds is the ledger's state, or, if there is no ledger to trust, the
+//! - The standby's state comes from the ledger or, if there is no ledger to trust, from the
 //!   standby's own keys. Where the ledger knows a key with the snapshot's revisions nothing is read
 //!   or written.
 //! - Each update is a transaction with the checkpoint, which says that a snapshot is being
-//!   installed, and with its journal. So the ledger keeps saying exactly what the standby holds,
-//!   and after a crash the next installation starts there, with whatever snapshot there is then.
-//! - An aligned standby gets what happened since its revision as it happened, one revision at a
-//!   time, if the snapshot's history reaches back so far and there is time (`backlog`).
+//!   installed, and with its journal. So the ledger always describes the standby exactly, and after
+//!   a crash the next installation starts there, even with a different snapshot.
+//! - An aligned standby gets the changes since its revision in their original order, one revision
+//!   at a time, if the snapshot's history reaches back so far and there is time (`backlog`).
 //! - The last transaction says that the standby is at the snapshot's index.
 
 mod content;

@@ -1,7 +1,7 @@
 //! Is a snapshot of the history that the standby was made from? Pure.
 //!
-//! One history writes a key at one revision in one way only, and with one value. So whatever the
-//! snapshot has of revisions that the standby holds, the standby must have, too. Our own keys are
+//! One history writes a key at one revision in one way only, and with one value. So the standby
+//! must have every write that the snapshot has at a revision the standby holds. Our own keys are
 //! left out: a primary that was a standby before has some, and they never come over.
 
 use std::collections::BTreeMap;

@@ -30,7 +30,7 @@ pub struct Target {
     pub learners: Vec<MemberId>,
 }
 
-/// What a snapshot is compared with.
+/// The state that a snapshot is compared with.
 pub(super) struct Known {
     pub(super) before: PrimaryState,
     /// The revision of which the standby holds everything, if it holds one.

@@ -1,4 +1,4 @@
-//! Replays what a snapshot still has of the primary's history, one revision at a time, so that an
+//! Replays the primary's history that a snapshot still holds, one revision at a time, so that an
 //! aligned standby stays at the primary's revisions. Pure over a [`PageSource`].
 
 use std::collections::BTreeMap;

@@ -38,8 +38,8 @@ impl Pending {
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Brings the standby to a snapshot, by what differs from the ledger, or from the standby's own
-    /// keys if the ledger does not count.
+    /// Brings the standby to a snapshot, by writing its differences from the ledger, or from the
+    /// standby's own keys if the ledger does not count.
     ///
     /// # Errors
     /// [`InstallError`]; the standby is then between two states, as its checkpoint says.
@@ -115,7 +115,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// What the standby holds.
+    /// The standby's current state, from the ledger or from its own keys.
     async fn known(&mut self, basis: Basis, settings: &Settings) -> Result<Known, InstallError> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);

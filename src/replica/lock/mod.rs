@@ -78,7 +78,7 @@ pub struct Lock<S> {
 }
 
 impl<S: Standby + Leases> Lock<S> {
-    /// Waits until the lock is ours; none if told to stop. `show` hears what is waited for.
+    /// Waits until the lock is ours; none if told to stop. `show` receives the reason for waiting.
     ///
     /// # Errors
     /// If the stream has ended, something else has taken it, or the standby refuses us.
@@ -187,7 +187,7 @@ impl<S: Standby + Leases> Lock<S> {
     /// Takes the lock again that was lost, for a replica that is the only one.
     ///
     /// # Cancel safety
-    /// Cancel safe: what was granted meanwhile ends by itself.
+    /// Cancel safe: a lease granted meanwhile expires by itself.
     pub async fn regain(&mut self) {
         let ttl = self.held.ttl();
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);

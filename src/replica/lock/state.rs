@@ -1,4 +1,4 @@
-//! When a lock is held, and what a replica without it does. Pure.
+//! When a lock counts as held, and how a replica without it behaves. Pure.
 
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,7 @@ impl Held {
         (sent + self.ttl / 3).min(self.ends_at())
     }
 
-    /// It is lost then, whatever the standby says later.
+    /// The lock is lost at this time, even if the standby later says otherwise.
     pub(super) fn ends_at(&self) -> Instant {
         self.renewed + self.ttl
     }
@@ -84,7 +84,7 @@ impl Held {
     }
 }
 
-/// What the peer ports of the other replicas tell: the one with the lock listens, and no other.
+/// The result of probing the other replicas' peer ports: only the one with the lock listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Listening,

@@ -86,8 +86,8 @@ impl<S: Standby + Leases> Promoting<S> {
     pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
         let wanted = self.state.leases();
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
-        // What is granted without a fence must not meet a promotion that another process goes on
-        // with.
+        // Grants are not fenced, so first make sure that no other process has taken over the
+        // promotion.
         self.writer.check().await?;
         let (kept, is_first) = (self.kept.clone(), self.record.step < Step::Granted);
         self.persist(async |this| {

@@ -62,7 +62,7 @@ pub struct Attached {
 
 /// How long a promotion waits for one write: a new leader is there by then.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
-/// The same for what the standby answers, and does not do.
+/// The same for a request that the standby answers but does not carry out.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// More revisions than this are not made one by one: some 4,000 a second are.
 pub const RAISED_MAX: i64 = 200_000;
@@ -74,7 +74,8 @@ pub fn promoted_user(ours: &str) -> String {
 }
 
 impl<S: Standby> Replica<S> {
-    /// Ends the stream: from now on no process of it can write, whatever is still under way.
+    /// Ends the stream: from now on no process of it can write, not even with a request already in
+    /// flight.
     pub async fn fence(self) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
             checkpoint: self.checkpoint,
@@ -287,8 +288,8 @@ impl<S: Standby + Auth> Promoting<S> {
     }
 
     /// Puts the checkpoint back, so that the stream can go on from it. `ours` is the stream's user,
-    /// if it has a password. True if only a snapshot of the primary brings back what ran out with
-    /// its lease.
+    /// if it has a password. True if only a snapshot of the primary can restore the keys whose
+    /// leases expired.
     ///
     /// # Errors
     /// If another process goes on with the promotion, or the standby refuses. The promotion can be

@@ -7,7 +7,7 @@ use crate::pipeline::plan::auth::{AuthCall, Store};
 use crate::pipeline::resolve::Permission;
 
 /// The part of etcd's client API that is about users, roles and permissions. Each call is one
-/// attempt with a deadline; the caller decides what to do about a failure.
+/// attempt with a deadline; the caller handles failures.
 pub trait Auth: Send {
     fn is_auth_enabled(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
@@ -31,9 +31,9 @@ pub trait Auth: Send {
         roles: &[String],
     ) -> impl Future<Output = Result<Vec<Option<Vec<Permission>>>, Failure>> + Send;
 
-    /// Tries changes that do not depend on each other, each once and several at a time. That one is
-    /// so already is a success. [`Failure::NotApplied`] if the store is not what the change
-    /// presumes; it must be read again then.
+    /// Tries changes that do not depend on each other, each once and several at a time. A change
+    /// that is already in effect succeeds. [`Failure::NotApplied`] if the change assumes another
+    /// state of the store, which must then be read again.
     fn change_auth(
         &mut self,
         calls: &[AuthCall],

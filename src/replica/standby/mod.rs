@@ -85,7 +85,7 @@ pub struct KeyValue {
 }
 
 /// The public client API of one etcd cluster, as far as replication needs it. Each call is one
-/// attempt with a deadline; the caller decides what to do about a failure.
+/// attempt with a deadline; the caller handles failures.
 pub trait Standby: Send {
     /// Says which keys are the stream's, and whether it shares them. Until then all are its own.
     fn set_scope(&mut self, _stream: &str, _scope: &Scope) {}
@@ -129,8 +129,8 @@ pub trait Standby: Send {
     /// Asks who it is, linearizably, so an answer also shows that it has a quorum.
     fn about(&mut self) -> impl Future<Output = Result<About, Failure>> + Send;
 
-    /// Up to `limit` keys in the stream's scope, to show what lies in a standby that should hold
-    /// none of them.
+    /// Up to `limit` keys in the stream's scope, as examples from a standby that should hold none
+    /// of them.
     fn foreign_keys(
         &mut self,
         limit: usize,

@@ -12,7 +12,7 @@ const FIRST_LIMIT: usize = 4;
 /// Also for keys without values.
 const LIMIT_MAX: usize = 10_000;
 
-/// What is left to read of a range.
+/// The unread part of a range.
 #[derive(Clone, Debug)]
 pub struct Pages {
     rest: Option<KeyRange>,

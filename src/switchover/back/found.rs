@@ -1,4 +1,4 @@
-//! What the old primary is, and what only it has. IO.
+//! Inspects the old primary, and finds the data that only it has. IO.
 
 use std::path::PathBuf;
 
@@ -19,14 +19,14 @@ use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_use
 use crate::snapshot::{self, DbFile};
 use crate::switchover::steps::Steps;
 
-/// What was found; nothing is overwritten yet.
+/// The result of the inspection; nothing is overwritten yet.
 #[derive(Debug)]
 pub struct Found {
     pub old: ClusterId,
     pub new: ClusterId,
     pub old_revision: i64,
     pub new_revision: i64,
-    /// What only the old primary has; none if that cannot be, or is settled.
+    /// The data that only the old primary has; empty if there can be none, or that is settled.
     pub surplus: Surplus,
     /// Its database, if there is anything.
     pub saved: Option<PathBuf>,
@@ -42,7 +42,7 @@ pub(super) enum Task {
     Rejoin(Box<Held>),
 }
 
-/// What the old primary holds, and what its checkpoint is to say.
+/// The old primary's state, and the checkpoint that it is to get.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) state: PrimaryState,
@@ -71,7 +71,7 @@ impl Found {
 }
 
 impl Options {
-    /// Finds out what only the old primary has, and saves that. No client can change it from then
+    /// Finds and saves the data that only the old primary has. No client can change it from then
     /// on, unless `is_dry`: then nothing is changed or kept.
     pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<Found, Fatal> {
         let mut both = Box::pin(self.both()).await?;
@@ -238,7 +238,7 @@ impl Options {
         Ok(Some(checkpoint))
     }
 
-    /// Saves the old primary's database, and reads what it holds. The digests are made as those of
+    /// Saves the old primary's database, and reads its state. The digests are made as those of
     /// `known`.
     async fn save(
         &self,
@@ -305,7 +305,7 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
     scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
 }
 
-/// What the old primary holds. Its revisions count only if it is unchanged, and if the new one has
+/// The old primary's state. Its revisions count only if it is unchanged, and if the new one has
 /// them, too; else each value is compared.
 fn held(
     old: PrimaryState,

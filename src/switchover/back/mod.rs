@@ -1,8 +1,8 @@
 //! `switch --back`: the old primary becomes the standby of the cluster that took its place. IO.
 //!
 //! ```text
-//! [`Found`]: what only it has, saved --> agreed to --> [`Options::rejoin`]: opened for writes -->
-//! a standby --> what the new primary has otherwise, written
+//! [`Found`]: its surplus, saved --> agreed to --> [`Options::rejoin`]: opened for writes -->
+//! a standby --> the differences from the new primary, written
 //! ```
 //!
 //! If no client has changed it since the switch-over, it goes on where it was: with the new

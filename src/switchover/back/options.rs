@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::config::Client;
 use crate::switchover::{Clusters, Remains};
 
-/// The two clusters, as what they are from now on.
+/// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The old primary.

@@ -1,4 +1,4 @@
-//! Opens the old primary for writes of ours, and brings it to what the new one has. IO.
+//! Opens the old primary for our writes, and brings it to the state of the new one. IO.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct Report {
     /// Up to where in the primary's log the standby holds everything.
     pub index: RaftIndex,
     pub revision: Revision,
-    /// What only the old primary had.
+    /// The data that only the old primary had.
     pub lost: Surplus,
     /// Where that is.
     pub saved: Option<PathBuf>,
@@ -54,7 +54,7 @@ pub struct Report {
 const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
 
 impl Options {
-    /// Makes the old primary the standby of the new one. What only it has is gone then.
+    /// Makes the old primary the standby of the new one. Data that only it has is lost.
     ///
     /// # Errors
     /// [`Fatal`]; the same command goes on.
@@ -73,7 +73,7 @@ impl Options {
             report.steps = steps.into_done();
             return Ok(report);
         }
-        // First what takes long: then clients have little time to write to the old primary.
+        // The slow step comes first, so that clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
         steps.done(format!(

@@ -1,4 +1,4 @@
-//! What only the old primary has: written there after the new one had heard of it last. Pure.
+//! The data that only the old primary has, written after the new one last heard from it. Pure.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ impl Surplus {
         surplus
     }
 
-    /// True if nothing is lost with it. What ran out with its lease is none.
+    /// True if discarding it loses nothing. Keys whose lease expired do not count.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.written.is_empty() && self.deleted.is_empty() && self.users.is_empty()

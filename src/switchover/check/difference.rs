@@ -1,4 +1,4 @@
-//! What differs between keys of the standby, of the primary and of the ledger. Pure.
+//! The differences between the keys of the standby, the primary and the ledger. Pure.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ pub enum Kind {
     Value,
     /// It is attached to a lease of the standby, with which it would vanish.
     Leased,
-    /// The ledger has another revision, version or lease of it than the primary: what is decided
-    /// by that may be wrong, too.
+    /// The ledger has another revision, version or lease of it than the primary: decisions based on
+    /// these may be wrong, too.
     Ledger,
 }
 
@@ -77,7 +77,7 @@ impl Differences {
         }
     }
 
-    /// Adds what the standby has otherwise than the ledger.
+    /// Adds the differences between the standby and the ledger.
     pub(super) fn add(&mut self, differences: &[compare::Difference]) {
         for difference in differences {
             let kind = match (&difference.expected, &difference.found) {
@@ -90,8 +90,7 @@ impl Differences {
         }
     }
 
-    /// Compares what the ledger knows with the primary's own word at the same revision, both
-    /// ascending.
+    /// Compares the ledger's keys with the primary's at the same revision, both ascending.
     pub(super) fn compare_known(&mut self, known: &[(Bytes, Bytes, KeyMeta)], primary: &[Row]) {
         for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
             match pair.left_and_right() {

@@ -1,8 +1,8 @@
-//! `check`: whether the standby holds what the primary has, while clients write. IO.
+//! `check`: compares the standby with the primary while clients write. IO.
 //!
 //! A part of the standby is read together with the checkpoint, which names the primary's revision
-//! that it belongs to. The same part of the primary is read at that revision. So whatever differs
-//! is a difference, and nothing must stand still. Neither side keeps its history for long: each
+//! that it belongs to. The same part of the primary is read at that revision. So every mismatch is
+//! a real difference, and neither side has to pause. Neither side keeps its history for long: each
 //! part has a pair of revisions of its own.
 //!
 //! A quick comparison takes no value from the primary. The ledger has digests of the standby's
@@ -42,7 +42,7 @@ pub struct Options {
     pub stream: String,
     /// Take no values from the primary.
     pub quick: bool,
-    /// What may be read of each cluster.
+    /// The limit on the read rate, for each cluster.
     pub bytes_per_second_max: Option<u64>,
 }
 
@@ -56,19 +56,19 @@ pub struct Report {
     pub leases: usize,
     /// The primary's revision that was looked at last.
     pub revision: i64,
-    /// What the primary's revision was then.
+    /// The primary's latest revision at that time.
     pub latest_revision: i64,
     pub differences: Differences,
     /// Keys of a shared scope in whose place another writer's key stands.
     pub shadowed: usize,
     /// Users and roles that differ, in words.
     pub users: Vec<String>,
-    /// What the ledger has otherwise than the primary, in words: nothing but a new snapshot mends
-    /// it.
+    /// The differences between the ledger and the primary, in words. Only a new snapshot repairs
+    /// them.
     pub ledger: Vec<String>,
     /// Why leases and users were not compared, if so.
     pub not_compared: Option<String>,
-    /// What differed before the standby was mended, if it was.
+    /// The differences before the standby was repaired, if it was.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
     #[serde(skip)]
@@ -162,7 +162,7 @@ impl Options {
         Ok(report)
     }
 
-    /// Mends what was found, and compares once more.
+    /// Repairs the differences in `found`, and compares once more.
     pub async fn repair(&self, found: Report, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
         let by = Box::pin(self.mend(found.bytes)).await?;
         let report = Box::pin(self.check_after(found.quiet, show)).await?;
@@ -182,8 +182,8 @@ struct Both<'a> {
     primary: Reader,
     standby: Reader,
     scope: Scope,
-    /// What the ledger says; of keys without a lease in a quick comparison only. None if it is
-    /// damaged.
+    /// The ledger's state, with keys that have no lease only in a quick comparison. None if the
+    /// ledger is damaged.
     known: Option<Known>,
     /// The record of its checkpoint, until another one is found there.
     latest: Option<Bytes>,
@@ -248,7 +248,7 @@ impl<'a> Both<'a> {
         Ok(())
     }
 
-    /// Compares the first keys of a range of the standby; what is left of it.
+    /// Compares the first keys of a range of the standby; returns the rest of the range.
     async fn compare(
         &mut self,
         range: KeyRange,
@@ -313,8 +313,8 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
     meta.map_or(LeaseId(0), |meta| meta.lease)
 }
 
-/// The part of a range that a page shows, and the rest of it. What is added after these keys is
-/// seen with the next page.
+/// The part of a range that a page shows, and the rest of it. Keys added after these are seen with
+/// the next page.
 fn seen(range: KeyRange, page: &Page) -> (KeyRange, Option<KeyRange>) {
     let last = page.keys.last().filter(|_| page.has_more);
     let Some(rest) = last.and_then(|last| range.after(&last.key)) else {

@@ -14,7 +14,7 @@ use crate::pipeline::reserved;
 use crate::replica::compare;
 
 impl Both<'_> {
-    /// Compares the first keys of a range of the standby; what is left of it.
+    /// Compares the first keys of a range of the standby; returns the rest of the range.
     pub(super) async fn compare_known(
         &mut self,
         range: KeyRange,
@@ -69,8 +69,8 @@ impl Both<'_> {
         Ok(rest)
     }
 
-    /// The first keys as they are now, if the ledger was read at the latest checkpoint: whatever is
-    /// new there is another client's.
+    /// The first keys as they are now, if the ledger was read at the latest checkpoint: any new
+    /// write there is another client's.
     async fn newest(&mut self, range: &KeyRange) -> Result<Option<Page>, Unread> {
         let Some(latest) = &self.latest else {
             return Ok(None);

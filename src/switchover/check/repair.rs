@@ -1,8 +1,8 @@
 //! Has a standby mended by the writer of its stream: the process that runs, or this one if none
 //! does. IO.
 //!
-//! No other process may: what is right for a key changes with each batch, and only the writer knows
-//! what the standby holds when its own transaction is applied.
+//! No other process may: the correct value of a key changes with each batch, and only the writer
+//! knows the standby's state at the moment its own transaction is applied.
 
 use std::time::{Duration, Instant};
 

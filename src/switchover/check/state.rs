@@ -1,9 +1,10 @@
-//! Compares what has no revision: leases, users and roles. Pure but for [`Options::state`].
+//! Compares the state that has no revision: leases, users and roles. Pure but for
+//! [`Options::state`].
 //!
 //! No call returns them as of one moment. If nothing was written to the primary while it was asked,
 //! its answers are those of each of these moments, and one comparison will do. Otherwise the
-//! primary and then the standby, once it is past that, are asked three times: what is the same each
-//! time was there in between, too.
+//! primary and then the standby, once it is past that, are asked three times: a state that is the
+//! same each time held in between, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,9 +29,9 @@ use crate::switchover::watched;
 pub(super) struct State {
     /// Leases of the primary.
     pub(super) leases: usize,
-    /// What the standby has otherwise than the primary.
+    /// The differences between the standby and the primary.
     pub(super) standby: BTreeSet<Finding>,
-    /// What the ledger has otherwise.
+    /// The differences between the ledger and the primary.
     pub(super) ledger: BTreeSet<Finding>,
     /// Set if no client wrote to the primary meanwhile.
     pub(super) quiet: Option<Quiet>,
@@ -44,7 +45,7 @@ pub(super) struct Quiet(RaftIndex, RaftIndex);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
     pub(super) text: String,
-    /// What there is on both sides: another content is another finding.
+    /// The content on both sides: if it changes, that is a different finding.
     content: String,
 }
 
@@ -60,7 +61,7 @@ impl State {
     }
 }
 
-/// What the ledger has of the primary's entries up to an index.
+/// How many of the primary's entries up to an index the ledger has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reached {
     All,

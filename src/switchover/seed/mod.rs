@@ -181,7 +181,7 @@ impl Options {
     }
 }
 
-/// What the ledger is to say.
+/// The state to store in the ledger.
 fn state(
     source: &DbFile,
     contents: &Contents,
@@ -190,7 +190,7 @@ fn state(
     let digests = snapshot::digests(source, &contents.keys, &digest_key)?;
     let settings = Settings {
         digest_key,
-        // No ledger holds what follows.
+        // The remaining settings are not stored in the ledger.
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         rules: Rules::newest(),
         voters: 1,

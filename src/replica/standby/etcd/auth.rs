@@ -1,5 +1,5 @@
-//! Users and roles of the real standby. What the client library cannot send goes out as it is:
-//! hashes of passwords, and permissions of a kind that it does not know.
+//! Users and roles of the real standby. Requests that the client library cannot build are sent raw:
+//! password hashes, and permissions of a kind that it does not know.
 //!
 //! # Source
 //! etcd `api/etcdserverpb/rpc.proto`, service Auth; `api/v3rpc/rpctypes/error.go` for the texts.
@@ -133,7 +133,7 @@ impl Auth for Etcd {
     }
 }
 
-/// Answers that say that a change is done already, unless it presumes what is missing.
+/// Errors that mean a change is already in effect, unless it needs the missing user or role.
 const DONE_ALREADY: [&str; 6] = [
     "user name already exists",
     "role name already exists",
@@ -143,14 +143,14 @@ const DONE_ALREADY: [&str; 6] = [
     "permission is not granted to the role",
 ];
 
-/// Answers that say that the store is not what it was thought to be.
+/// Errors that mean our picture of the store is out of date.
 const PRESUMPTIONS: [&str; 3] = [
     "root user does not exist",
     "root user does not have root role",
     "invalid auth management",
 ];
 
-/// What an answer to a change means.
+/// Interprets etcd's response to a change.
 fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
     let Err(Failure::Refused(text) | Failure::NotApplied(text) | Failure::Unknown(text)) = &answer
     else {

@@ -1,4 +1,4 @@
-//! The real standby: what a stream does there, by etcd's public client API.
+//! The real standby: a stream's operations on it, through etcd's public client API.
 
 mod auth;
 
