@@ -5,9 +5,9 @@
 pub enum Exit {
     /// Done, or stopped by SIGTERM or SIGINT.
     Ok,
-    /// Something failed that has no code of its own, or what was asked for is not so.
+    /// A failure that has no code of its own, or a condition that was asked about does not hold.
     Failed,
-    /// No process answers that could tell, or what was to be compared cannot be read.
+    /// No process answers that could tell, or an input of the comparison cannot be read.
     CannotTell,
     /// A member of the primary's URLs answers, but not as an etcd peer.
     NotAPeer,
@@ -25,7 +25,7 @@ pub enum Exit {
     CannotResume,
     /// This member was removed from the primary.
     Removed,
-    /// A client deleted the stream's records in the standby: the next process says what to do.
+    /// A client deleted the stream's records in the standby: the next process names the remedy.
     Emptied,
     /// Another process took the stream over.
     Fenced,
@@ -75,7 +75,7 @@ impl Exit {
 pub struct Fatal {
     /// The code.
     pub exit: Exit,
-    /// What happened, where, and what to do.
+    /// The error, its place, and the remedy.
     pub message: String,
 }
 
@@ -89,7 +89,7 @@ impl Fatal {
     }
 }
 
-/// An error with what it came from, on one line.
+/// An error with its causes, on one line.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -104,7 +104,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 /// A stream that will not go on by itself.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Halt {
-    /// What happened, where, and the remedy.
+    /// The error, its place, and the remedy.
     pub reason: String,
     /// The code with which the process ends when it is told to.
     #[serde(rename = "exit_code", serialize_with = "code")]

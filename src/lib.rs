@@ -1,8 +1,8 @@
 //! Replicates an etcd cluster (the primary) into an independent one (the standby), as a raft
 //! learner of the primary.
 //!
-//! This library is for the program and its tests, and changes with every release. What stays from
-//! one release to the next is what the program takes, serves and stores:
+//! This library is for the program and its tests, and changes with every release. Only the
+//! program's inputs, outputs and stored formats are stable across releases:
 //! `deploy/guide/upgrades.md`.
 //!
 //! # The way of an entry
@@ -34,10 +34,10 @@
 //!
 //! # The folders
 //!
-//! [`ledger`] defines what is stored in the standby beside the keys: the checkpoint and the primary
-//! state. [`snapshot`] reads the primary's databases, which [`replica`] installs. [`daemon`] is the
-//! life of the process, [`replay`] puts files in the learner's place, and [`status`] shows both.
-//! [`watch`] and [`zookeeper`] are the sources without a raft log.
+//! [`ledger`] defines the records stored in the standby beside the keys: the checkpoint and the
+//! primary state. [`snapshot`] reads the primary's databases, which [`replica`] installs.
+//! [`daemon`] is the life of the process, [`replay`] puts files in the learner's place, and
+//! [`status`] shows both. [`watch`] and [`zookeeper`] are the sources without a raft log.
 //! [`attach`] looks before the primary gets its learner, and [`switchover`] has the verbs that move
 //! clients. [`client`] is the only way to the client ports of either cluster, and [`etcd`] holds
 //! the vocabulary: ids, releases, ranges, messages.
@@ -50,10 +50,10 @@
 //! 3. Every write to the standby is fenced by the checkpoint, and written with it. A lost answer is
 //!    settled by reading the checkpoint.
 //! 4. A revision of the primary is never split over two transactions ([`pipeline::plan`]).
-//! 5. What an entry did is decided against the primary state, never by trying it on the standby
-//!    ([`pipeline::resolve`]).
-//! 6. What is not understood stops the stream. It is never skipped.
-//! 7. What is received and not durable is bounded in bytes.
+//! 5. The effect of an entry is decided against the primary state, never by trying it on the
+//!    standby ([`pipeline::resolve`]).
+//! 6. An entry that is not understood stops the stream. It is never skipped.
+//! 7. Data that is received but not yet durable is bounded in bytes.
 //! 8. Our keys in the standby are apart ([`pipeline::reserved`]), and so are keys that are not in
 //!    the stream's [`pipeline::scope`]: neither is written, deleted or compared.
 //! 9. Values, passwords and hashes are never shown: the types that hold them do not print them.

@@ -1,4 +1,4 @@
-//! The program: does what the command line says, and turns the outcome into an exit code.
+//! The program: runs the command, and turns the outcome into an exit code.
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -23,7 +23,7 @@ const COMES_WITHIN: Duration = Duration::from_secs(4);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 
-/// We listen there until this is dropped, and refuse what members ask without doing them harm.
+/// We listen there until this is dropped, and refuse the members' requests without harming them.
 pub(super) struct Door {
     transport: Transport,
     port: Arc<Port>,
@@ -67,7 +67,7 @@ impl Door {
         }
     }
 
-    /// What was wrong with those that did not get in.
+    /// Why connections were refused.
     fn refusals(&self) -> String {
         let refusals = self.port.refusals();
         if refusals.is_empty() {

@@ -10,7 +10,7 @@ use crate::config::Config;
 /// A snapshot must leave so much free.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
-/// Whether a snapshot of the primary fits. `used_bytes`: what its database holds, if that is known.
+/// Whether a snapshot of the primary fits. `used_bytes`: the used size of its database, if known.
 pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Report<'_>) {
     let folder = &config.data_dir;
     let shown = folder.display();

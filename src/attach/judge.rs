@@ -1,4 +1,4 @@
-//! What follows from the figures of a primary. Pure.
+//! Conclusions from the figures of a primary. Pure.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::etcd::version::Version;
 
 /// A process that is started again, or replaced, should be back within this time.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// What is advised.
+/// The window that we recommend.
 const ADVISED: Duration = Duration::from_secs(600);
 
 /// How long the log of a primary reaches back.
@@ -16,7 +16,7 @@ const ADVISED: Duration = Duration::from_secs(600);
 pub(super) struct Window {
     /// None while nothing is written.
     pub(super) lasts: Option<Duration>,
-    /// What to do if that is little.
+    /// The remedy, if the window is short.
     pub(super) remedy: Option<String>,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
         .then_some("a peer URL has no path")
 }
 
-/// What to do about the alarms of a standby. Those of a switch-over keep clients from writing to an
+/// The remedy for the alarms of a standby. Those of a switch-over keep clients from writing to an
 /// old primary.
 pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> &'static str {
     if is_frozen {
@@ -79,7 +79,7 @@ pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> &'static str
     }
 }
 
-/// Whether the standby can take what the primary does.
+/// Whether the standby accepts every request that the primary accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fit {
     All,
@@ -88,7 +88,7 @@ pub(super) enum Fit {
     NotAll,
 }
 
-/// What a checkpoint takes, and the record of a few hundred changes beside the names of their keys.
+/// The size of a checkpoint plus the record of a few hundred changes, without their keys' names.
 const RECORD_BYTES: u64 = 64 << 10;
 
 /// The least `--max-request-bytes` of a standby for a primary that takes requests of this size. In

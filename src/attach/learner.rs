@@ -32,8 +32,8 @@ pub(super) fn check(config: &Config, primary: &Primary, urls: &[String], report:
     }
 }
 
-/// A leader never sends again what a learner has acknowledged. `held`: the checkpoint's index, read
-/// after the members were asked, so that a running process is ahead of their figure.
+/// A leader never sends again entries that a learner has acknowledged. `held`: the checkpoint's
+/// index, read after the members were asked, so that a running process is ahead of their figure.
 pub(super) fn check_acknowledged(
     config: &Config,
     primary: &Primary,

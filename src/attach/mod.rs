@@ -35,7 +35,7 @@ pub use watch::look as look_for_watch;
 
 #[derive(Clone, Debug)]
 pub struct Attaching {
-    /// What `run` is told.
+    /// The configuration of `run`.
     pub config: Config,
     pub peers: Peers,
     /// The advertised URLs of all other replicas.

@@ -168,7 +168,7 @@ impl Primary {
     }
 }
 
-/// What etcd takes unless told otherwise.
+/// etcd's default for `--max-request-bytes`.
 const REQUEST_BYTES_MAX: u64 = 3 << 19;
 
 async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, String> {
@@ -210,7 +210,7 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
 /// The primary at its client URLs.
 pub(super) struct Open {
     pub(super) cluster: Cluster,
-    /// What its database holds.
+    /// The used size of its database.
     pub(super) used_bytes: u64,
     at: Instant,
     index: u64,
@@ -360,7 +360,7 @@ fn client(config: &Config, primary: &Primary, report: &mut Report<'_>) -> Option
     })
 }
 
-/// What a snapshot of the primary needs, for messages.
+/// A size in bytes, formatted for messages.
 pub(super) fn size(bytes: u64) -> String {
     HumanBytes(bytes).to_string()
 }

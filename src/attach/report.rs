@@ -1,4 +1,4 @@
-//! What was looked at, what was found, and what to do about it. Pure.
+//! The checks of `attach`, each with its result and remedy. Pure.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -161,7 +161,8 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
     report.warning("revisions", found, Some(remedy));
 }
 
-/// Whether the stream goes on whatever the primary takes, on each member of both sides.
+/// Whether the stream survives every request that the primary accepts, on each member of both
+/// sides.
 async fn check_limits(
     config: &Config,
     contact: &Contact,

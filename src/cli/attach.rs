@@ -70,7 +70,7 @@ fn member(text: &str) -> Result<MemberId, &'static str> {
         .ok_or("write it as `etcdctl member list` does, such as 8e9e05c52164694d")
 }
 
-/// What `attach --json` prints.
+/// The output of `attach --json`.
 #[derive(serde::Serialize)]
 struct Attached<'a> {
     checks: &'a [Check],

@@ -96,12 +96,12 @@ enum Command {
 
 const PROCESS: &str = "Process";
 
-/// What the command line has, as it is parsed and documented.
+/// The definition of the command line, as it is parsed and documented.
 fn command() -> Definition {
     help::added_to(lenient(Retired::added_to(Cli::command())))
 }
 
-/// Parses the arguments and does what they say.
+/// Parses the arguments and runs the command.
 pub fn main() -> Result<Exit, Fatal> {
     let Some(given) = parse::parse::<Cli>(command())? else {
         return Ok(Exit::Ok);

@@ -1,4 +1,4 @@
-//! The guide's list of options follows from what the command line takes.
+//! The guide's list of options follows from the definition of the command line.
 
 use std::fmt::Write;
 

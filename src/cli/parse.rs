@@ -1,4 +1,4 @@
-//! Parses the arguments, with what the environment and a file add to them.
+//! Parses the arguments, and adds options from the environment and a file.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

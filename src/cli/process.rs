@@ -1,4 +1,4 @@
-//! What subcommands that run for a while have in common: signals and log lines.
+//! Signal handling and logging for the subcommands that run for a while.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
@@ -43,8 +43,8 @@ pub(super) fn stop_on_signals(
     Ok(stop)
 }
 
-/// Lets a command that a person waits for say what it waits for, on standard error and without a
-/// date. Nothing if there is a log already.
+/// Lets an interactive command log why it is waiting, on standard error and without a date. Nothing
+/// if there is a log already.
 pub(super) fn say_what_takes_long() {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let words = tracing_subscriber::fmt::layer()

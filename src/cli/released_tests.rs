@@ -44,7 +44,7 @@ fn every_option_and_its_variable_is_still_taken() {
     }
 }
 
-/// What `run` makes of a file, and which of its options are retired.
+/// The configuration that `run` reads from a file, and the retired options in it.
 fn read(path: &Path) -> (Config, Vec<&'static str>) {
     let command = command();
     let run = command.find_subcommand("run").unwrap();

@@ -1,4 +1,4 @@
-//! Prints what a command found or did: in words, or as JSON for a program. IO.
+//! Prints a command's report: in words, or as JSON for a program. IO.
 
 use std::io::{self, Write as _};
 

@@ -68,7 +68,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         }
     };
     for (_, url) in &args.initial_cluster {
-        // What is wrong with one may be a password in it.
+        // The URL is not repeated: it may be invalid because it contains a password.
         Target::parse(url).map_err(|why| {
             let message = format!("--initial-cluster: a URL in it cannot be used: {why}");
             Fatal::new(Exit::Usage, message)
@@ -104,7 +104,7 @@ fn member(text: &str) -> Result<(String, String), &'static str> {
     }
 }
 
-/// What was written, and the commands that make a standby of it.
+/// The report on the written file, and the commands that make a standby of it.
 #[derive(serde::Serialize)]
 struct Next<'a> {
     #[serde(flatten)]

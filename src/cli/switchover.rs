@@ -243,7 +243,7 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
     Ok(Exit::Ok)
 }
 
-/// Says what is missing, and what clients will notice. Only a switch-over has a `course`.
+/// Reports the missing entries and the effects on clients. Only a switch-over has a `course`.
 async fn forecast(
     clusters: &Clusters,
     known: &Known,

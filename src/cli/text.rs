@@ -1,4 +1,4 @@
-//! Text for a terminal: colours and lines that fit. Pure but for the question what the output is.
+//! Text for a terminal: colours and lines that fit. Pure except for detecting the terminal.
 
 use std::fmt::Write as _;
 use std::io::IsTerminal;

@@ -1,5 +1,5 @@
-//! `etcd-syncer version`, and what is made from the definitions of the command line: completions
-//! and manual pages.
+//! `etcd-syncer version`, and the files generated from the definition of the command line:
+//! completions and manual pages.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ struct Known {
 
 fn known() -> Known {
     let lines = (0..).map(|minor| Version::new(3, minor, 0));
-    // What is older than the first line known, and what is newer than the last, is not.
+    // Lines before the first known one and after the last have no known release.
     let known = lines
         .map(Version::last_known)
         .skip_while(Option::is_none)

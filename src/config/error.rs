@@ -1,4 +1,4 @@
-//! What makes a configuration unusable.
+//! The errors that make a configuration unusable.
 
 use std::path::PathBuf;
 
@@ -19,9 +19,9 @@ pub enum ConfigError {
     Value {
         /// The option.
         option: &'static str,
-        /// What was written.
+        /// The value as it was given.
         value: String,
-        /// What is wrong with it, and what would be right.
+        /// Why it is invalid, and the expected form.
         why: &'static str,
     },
     #[error("--{0} is for an etcd primary, and --zookeeper-servers takes the place of that: {1}")]
@@ -65,15 +65,15 @@ pub enum ConfigError {
     Password {
         /// The file or the variable.
         place: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         why: String,
     },
-    /// The file is not what it should be.
+    /// The file is malformed.
     #[error("read the configuration {}: {why}", path.display())]
     Parse {
         /// Which.
         path: PathBuf,
-        /// Where and what.
+        /// The position and the kind of the error.
         why: String,
     },
 }

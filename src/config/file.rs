@@ -1,8 +1,8 @@
 //! A file of options: YAML, whose keys are the flags' names, as in etcd's own configuration file.
 //!
-//! What stands in it takes the place of the defaults, so flags and the environment weigh more, and
-//! values are read as those of flags are. A password may stand in the file by mistake, so no error
-//! repeats what it read there.
+//! Its values replace the defaults, so flags and the environment override them, and values are read
+//! as those of flags are. A password may stand in the file by mistake, so no error repeats a value
+//! from it.
 
 use std::any::TypeId;
 use std::cell::Cell;

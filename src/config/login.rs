@@ -7,7 +7,7 @@ use super::{ConfigError, encoding};
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::Access;
 
-/// What bcrypt takes of a password.
+/// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Where the password of a user of ours may be.
@@ -91,7 +91,7 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
 /// The first line of a file, which is all of it.
 fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
     let read = std::fs::read(path);
-    // What is no file may be the password itself.
+    // A path that names no file may be the password itself.
     if !path.exists()
         && let Err(error) = &read
     {

@@ -1,4 +1,4 @@
-//! What a process is told to do: from flags, the environment and a file, in that order of weight.
+//! The configuration of a process: from flags, the environment and a file, in order of precedence.
 //!
 //! Each group of options is defined once, for every subcommand that has it. The options themselves
 //! (`..Args`) hold values that are good by themselves; checked they make sense together, and files
@@ -201,7 +201,7 @@ const ON_NEW_HISTORY: &[(&str, OnNewHistory)] =
 /// The least memory that can follow a leader: a few of its largest messages.
 const RECEIVE_BYTES_MIN: usize = 16 << 20;
 
-/// What `run` is to do.
+/// The configuration of `run`.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub source: Source,
@@ -214,7 +214,7 @@ pub struct Config {
     /// In whole seconds.
     pub lock_ttl: Duration,
     pub listen_status: SocketAddr,
-    /// What protects the status address, if anything.
+    /// TLS for the status address, if any.
     pub status_tls: Option<Tls>,
     pub log_format: LogFormat,
     pub log_level: Level,
@@ -281,7 +281,7 @@ impl Config {
         Etcd::new(cluster)
     }
 
-    /// What protects each link, for those that are protected.
+    /// The TLS configuration of each link that has one.
     #[must_use]
     pub fn protected(&self) -> Vec<Tls> {
         let clients = [Some(&self.standby), self.primary.as_ref()];

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::ConfigError;
 use crate::tls::{Link, MinVersion, Pair, Settings, Tls};
 
-/// What every link has.
+/// The TLS options common to all links.
 pub(super) struct Protection {
     pub(super) link: Link,
     pub(super) cert: Option<PathBuf>,
@@ -17,7 +17,7 @@ pub(super) struct Protection {
 
 impl Protection {
     /// None if there is no URL that begins with `https://`; then there must be no options either,
-    /// as an operator relies on them. `more`: what this link has beside that.
+    /// as an operator relies on them. `more`: the options specific to this link.
     pub(super) fn load(
         self,
         url: Option<&String>,

@@ -1,4 +1,4 @@
-//! Options: defaults, values, and what is refused.
+//! Options: defaults, values, and refusals.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn command() -> Command {
     lenient(RunArgs::augment_args(Command::new("run")))
 }
 
-/// What is needed, and these; the last one of an option counts.
+/// The required options plus `more`; the last occurrence of an option counts.
 fn with(more: &[&str]) -> Result<Config, String> {
     let command = command().args_override_self(true);
     parse(command, &[&NEEDED, more].concat())
@@ -238,7 +238,7 @@ fn a_scope_that_cannot_be_meant_names_the_option() {
             &["--rewrite-prefix=a=-etcd-syncer-meta-/"],
             "--rewrite-prefix a=-etcd-syncer-meta-/",
         ),
-        // What is left of a variable that was not set is not every key.
+        // An empty prefix, as left by an unset variable, must not mean every key.
         (&["--include-prefix="], "--include-prefix"),
         (&["--exclude-prefix="], "--exclude-prefix"),
         (&["--rewrite-prefix="], "--rewrite-prefix"),

@@ -1,5 +1,5 @@
 //! Reads the URLs in options. A password may stand in one by mistake, or a part of it, as lists are
-//! split at commas: so only what cannot be one is repeated.
+//! split at commas: so errors repeat only the parts that cannot be a password.
 
 use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -12,7 +12,7 @@ use super::values::Listen;
 use crate::etcd::url::canonical;
 use crate::tls::{Target, UrlError};
 
-/// Reads an option with this, and says itself what is wrong: clap would repeat the value.
+/// Parses an option with this function and reports errors itself: clap would repeat the value.
 #[derive(Clone, Copy, Debug)]
 pub struct Url<T>(fn(&str) -> Result<T, String>);
 

@@ -52,7 +52,7 @@ pub(super) fn variable(option: &str) -> String {
 }
 
 /// An option that is set to nothing is as good as not given. Only of prefixes it is not: an empty
-/// one may be what is left of another variable, and is refused later.
+/// one may come from an unset variable, and is refused later.
 #[must_use]
 pub fn is_left_out(option: &Arg, value: &str) -> bool {
     value.trim().is_empty() && !option.get_id().as_str().ends_with("prefix")
@@ -97,8 +97,8 @@ pub(super) fn min_version() -> impl TypedValueParser<Value = MinVersion> {
     choice(&[("TLS1.2", MinVersion::Tls12), ("TLS1.3", MinVersion::Tls13)])
 }
 
-/// Lets all options of a command take what people type: `~/` in a path, `yes` or `True` for a
-/// switch, a choice in capitals.
+/// Lets all options of a command accept the forms that people type: `~/` in a path, `yes` or `True`
+/// for a switch, a choice in capitals.
 #[must_use]
 pub fn lenient(command: Command) -> Command {
     let command = command.mut_args(|option| {

@@ -3,8 +3,9 @@
 use base64::alphabet::STANDARD;
 use base64::engine::{Engine as _, GeneralPurpose, GeneralPurposeConfig};
 
-/// Reads exactly what the primary does, since it refuses what it cannot read: the standard alphabet
-/// with padding, line ends anywhere, and any value of the last letter's unused bits.
+/// Accepts exactly the same input as the primary, which refuses a request that it cannot decode:
+/// the standard alphabet with padding, line ends anywhere, and any value of the last letter's
+/// unused bits.
 ///
 /// # Source
 /// Go `encoding/base64`, `StdEncoding.DecodeString`.

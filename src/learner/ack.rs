@@ -1,9 +1,9 @@
 //! Holds acknowledgements back until their entries are durable in the standby. Pure.
 //!
 //! raft acknowledges an append as soon as it holds the entries. We hold them in memory only, and a
-//! leader of 3.6 or later never recovers from a member that lost what it acknowledged. So each
-//! acknowledgement passes this gate, which lowers it to the durable index, and whenever that rises
-//! the gate yields the acknowledgement that was held back.
+//! leader of 3.6 or later never recovers from a member that lost entries that it acknowledged. So
+//! each acknowledgement passes this gate, which lowers it to the durable index, and whenever that
+//! rises the gate yields the acknowledgement that was held back.
 //!
 //! Once the primary counts us as a voter its writes wait for us, so the gate is opened. It is never
 //! closed again: such a member must be removed.

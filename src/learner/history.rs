@@ -206,7 +206,7 @@ mod tests {
         for (heard, ends) in [
             (vec![message(App, 5, (100, 90))], None),
             (vec![message(App, 6, (40, 100))], None),
-            // It says only what it believes that we hold.
+            // A heartbeat's commit index is capped at the entries that the leader believes we hold.
             (vec![message(Heartbeat, 6, (0, 0))], None),
             (vec![message(App, 6, (50, 60))], Some((2, shorter))),
             (

@@ -4,7 +4,7 @@
 //! old files and wins the same term a second time.
 //!
 //! ```text
-//!   what we hold   .. 7  8  9  10            9 and 10 were lost, as by a failed upgrade
+//!   our log        .. 7  8  9  10            9 and 10 were lost, as by a failed upgrade
 //!   the leader     .. 7  8  9' 10' 11'       all of the same term
 //!                           ^
 //!                           a new leader sends from here, or from its end

@@ -4,7 +4,7 @@
 //! ```text
 //! append -> [sound?] -> reorder -> [fits?] -> node -> held until durable
 //!                          |          |
-//!                          +-- dropped +--> the leader is told once, when what is held is durable
+//!                          +-- dropped +--> the leader is told once, when the held ones are durable
 //! ```
 //!
 //! Everything that has not reached the standby is in memory: in the reorder buffer, in the node's

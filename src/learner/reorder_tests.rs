@@ -26,7 +26,7 @@ fn append(index: u64, count: u64, data_bytes: usize) -> Message {
     }
 }
 
-/// Steps everything there is; returns (index, entries) of what was delivered, and the last index.
+/// Steps every ready append; returns (index, entries) of each one delivered, and the last index.
 fn drain(buffer: &mut Reorder, now: Instant, mut last: u64) -> (Vec<(u64, usize)>, u64) {
     let mut delivered = Vec::new();
     while let Some(step) = buffer.poll(now, last) {
@@ -133,7 +133,7 @@ fn a_gap_that_nothing_fills_is_probed_and_nothing_is_lost() {
         Some(ReorderStep::Probe(probe))
     );
     assert_eq!(buffer.poll(start + QUIET, 0), None);
-    // The leader sends what is missing; what was held is of use still.
+    // The leader fills the gap; the held appends are still of use.
     let filler = append(0, 50, 10);
     assert!(buffer.offer(start + QUIET, filler, 0).is_some());
     let (delivered, last) = drain(&mut buffer, start + QUIET, 50);
@@ -446,8 +446,8 @@ proptest! {
         catch_up(entries, more, room, entries_per_message);
     }
 
-    /// Whatever arrives: what is delivered fits, what is held is counted, and nothing waits
-    /// without a time at which it is looked at again.
+    /// For any arrivals: delivered appends fit, held ones are counted, and none waits without a
+    /// deadline at which it is looked at again.
     #[test]
     fn whatever_arrives_the_books_balance(
         arrivals in proptest::collection::vec((0_u64..40, 0_u64..4, 1_u64..4, 0_u32..300), 1..60),

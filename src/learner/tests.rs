@@ -164,7 +164,8 @@ fn an_append_that_begins_below_the_commit_index_brings_what_is_beyond() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 9));
     assert_eq!(committed(&mut node), [1, 2, 3]);
-    // A part of what a leader sent is durable. It goes on from there, and never comes back to this.
+    // Some of the leader's entries are durable. The leader goes on from there, and never comes back
+    // to this.
     node.handle_durable(RaftIndex(1));
     sent(&mut node);
     let mut entries = bootstrap().split_off(1);
@@ -398,7 +399,7 @@ fn a_snapshot_beyond_our_log_is_needed_and_changes_nothing() {
         (node.last_index(), node.committed(), node.leader().1),
         (RaftIndex(3), RaftIndex(3), Term(2))
     );
-    // It still does what it did before.
+    // The node still works as before.
     assert_eq!(committed(&mut node), [1, 2, 3]);
     node.handle_durable(RaftIndex(3));
     assert_eq!(sent(&mut node), [ack(LEADER, 2, 3)]);
@@ -459,7 +460,7 @@ fn a_snapshot_between_durable_and_received_is_covered_by_our_log() {
     // Another entry than ours, which was never committed: ours is of no use.
     let message = snapshot(OTHER, 6, (110, 5), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
-    // And that is what follows the last one.
+    // The same for a snapshot one entry after that one.
     let message = snapshot(LEADER, 6, (111, 4), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
 }

@@ -1,5 +1,5 @@
-//! Counts what a body is made of before memory is taken for it: an element of two bytes takes a
-//! hundred once it is decoded, and packed it takes next to none. Pure.
+//! Counts the elements of a body before memory is allocated for them: an element of two bytes takes
+//! a hundred once it is decoded, and packed it takes next to none. Pure.
 
 use super::record::RecordError;
 use crate::etcd::wire::{Wire, WireFields};
@@ -45,7 +45,7 @@ const KEYS: &[(u64, Kind)] = &[
 const AUTH: &[(u64, Kind)] = &[(3, Kind::Message(&[])), (4, Kind::Message(&[]))];
 const ALARMS: &[(u64, Kind)] = &[(2, Kind::Packed)];
 
-/// What is left of the limits.
+/// The unused part of the limits.
 struct Counts(Limits);
 
 /// Makes sure that a body is not more than any that was written.

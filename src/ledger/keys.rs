@@ -1,4 +1,4 @@
-//! Keys with their metadata, column by column, each key without what it shares with the last. Pure.
+//! Keys with their metadata, column by column, each without the prefix shared with the last. Pure.
 
 use bytes::Bytes;
 

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! base:     chunk 0, chunk 1, .. chunk n       the state, piece by piece
-//! journals: first, .., next - 1                what each batch changed, written with the batch
+//! journals: first, .., next - 1                each batch's changes, written with the batch
 //! ```
 //!
 //! Chunks and journals are records of one form, a [`Change`]: applying all chunks and then all
@@ -11,10 +11,10 @@
 //! left over and mean nothing.
 //!
 //! When the journals outgrow the base, a new base is written beside the old one while the stream
-//! goes on, one chunk with each batch. Its chunks are of different moments; that does no
-//! harm, because all journals from the moment of the first chunk on are taken in after it, and a
-//! journal names what is there after it. The checkpoint switches to the new base once it is
-//! past the moment of the last chunk; then the old base and the journals before it are deleted.
+//! goes on, one chunk with each batch. Its chunks are of different moments; that does no harm,
+//! because all journals from the moment of the first chunk on are taken in after it, and a journal
+//! records the resulting state. The checkpoint switches to the new base once it is past the moment
+//! of the last chunk; then the old base and the journals before it are deleted.
 //!
 //! A record has a header with format, kind, number and a CRC-32C, so a damaged or missing one is
 //! found out; a ledger is trusted as a whole or not at all. Values are not in it, only digests of

@@ -12,7 +12,7 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, PrimaryState};
 
 const CHUNK_LEASES_MAX: usize = 20_000;
-/// What a row takes beside its key.
+/// The overhead of a row, on top of its key.
 const ROW_BYTES: usize = 28;
 
 /// A base that is being written.

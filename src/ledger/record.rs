@@ -1,4 +1,4 @@
-//! The envelope of a record: what it is, and that it is whole. Pure.
+//! The envelope of a record: its kind, and the proof that it is whole. Pure.
 //!
 //! ```text
 //! 0   format, 1
@@ -20,14 +20,14 @@ const HEADER_BYTES: usize = 28;
 const CRC_AT: usize = 24;
 /// A body below this is not worth packing.
 const PACK_BYTES_MIN: usize = 256;
-/// No body is larger unpacked: a journal has at most what a request to the standby holds.
+/// No body is larger unpacked: a journal must fit into a request to the standby.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A piece of the base of this generation.
     Chunk { generation: u64, number: u64 },
-    /// What a batch changed.
+    /// The changes of one batch.
     Journal { number: u64 },
 }
 

@@ -1,4 +1,4 @@
-//! Which records make up the ledger, and what is to be written to it next. Pure.
+//! Which records make up the ledger, and which to write next. Pure.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -45,18 +45,18 @@ impl Default for Sizes {
     }
 }
 
-/// What one transaction writes to the ledger, beside a checkpoint that says `place`.
+/// The ledger writes of one transaction, beside a checkpoint that says `place`.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub puts: Vec<(Bytes, Bytes)>,
     pub delete: Option<KeyRange>,
-    /// What counts from then on.
+    /// The records that count from then on.
     pub place: Place,
     journal_bytes: u64,
     step: Option<Step>,
 }
 
-/// What goes on beside the batches, one step with each.
+/// Background work on the ledger, one step with each batch.
 #[derive(Clone, Debug)]
 enum Step {
     /// The base that is being written has one chunk more.
@@ -159,7 +159,7 @@ impl Ledger {
         !self.is_told
     }
 
-    /// What to write with a batch that changes `change`.
+    /// The ledger writes that go with a batch of `change`.
     #[must_use]
     pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
@@ -263,7 +263,7 @@ impl Ledger {
         self.sizes.chunk_bytes >= CHUNK_BYTES_MIN
     }
 
-    /// Goes on with these sizes; what is written already stays as it is.
+    /// Goes on with these sizes; records already written stay as they are.
     pub fn set_sizes(&mut self, sizes: Sizes) {
         self.sizes = sizes;
     }

@@ -54,7 +54,7 @@ struct World {
     records: BTreeMap<Bytes, Bytes>,
     revision: i64,
     durable: RaftIndex,
-    /// What is resolved and not written.
+    /// Changes that are resolved but not written.
     queue: Vec<(RaftIndex, Change)>,
 }
 
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// What the resolver would tell of a change, if it is one.
+    /// The change that the resolver would report for a step, if any.
     fn delta(&self, change: &Step) -> Option<Change> {
         let mut delta = Change::default();
         let lease = |id: u8| LeaseId(i64::from(id));
@@ -151,7 +151,7 @@ impl World {
         Some(delta)
     }
 
-    /// Resolves an entry: the state is ahead of what is written.
+    /// Resolves an entry: the state is ahead of the written records.
     fn resolve(&mut self, change: &Step) {
         self.revision += 1;
         let Some(delta) = self.delta(change) else {
@@ -173,7 +173,7 @@ impl World {
         self.durable = index;
         let delta = journal;
         let mut record = self.ledger.record(&delta, self.state.digest_key());
-        // What a record has beside its lines, and a line of each column.
+        // The overhead of a record on top of its lines, and one line of each column.
         let is_weighed = delta.auth.is_none() && delta.alarms.is_none();
         let bytes: usize = record.puts.iter().map(|(_, record)| record.len()).sum();
         let weight = delta.size(&Scope::all()).bytes;
@@ -276,7 +276,7 @@ proptest! {
             world.write(0, true);
             world.assert_loads();
         }
-        // What is left is what counts.
+        // Only the records that count are left.
         let place = world.ledger.place();
         let journals = place.next_journal - place.first_journal;
         let counted = u64::from(place.base_chunks) + journals;

@@ -7,7 +7,7 @@
 //!   +--all else--> pause, up to a second
 //! ```
 //!
-//! A stream is read continuously, whatever becomes of its messages: a member closes one that is not
+//! A stream is read continuously, even if its messages are dropped: a member closes one that is not
 //! read for five seconds.
 //!
 //! # Source

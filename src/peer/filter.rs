@@ -21,7 +21,7 @@
 //! | H13 | fail a snapshot, and answer heartbeats | ten snapshots a second | `pause` |
 //! | H14 | answer `/members` with an empty or old list | a new member does not start | `routes` |
 //! | H15 | answer `/downgrade/enabled` | a new member does not start | `routes` |
-//! | H16 | acknowledge what it may lose | endless appends, from 3.6 on | learner, filter |
+//! | H16 | acknowledge entries that it may lose | endless appends, from 3.6 on | learner, filter |
 //! | H17 | read conf changes by raft-rs's numbers | it miscounts the voters | learner |
 //! | H18 | change the context of a heartbeat | the leader crashes, from 3.7 on | filter |
 //! | H19 | acknowledge more than the leader has | it crashes, or sends endless snapshots | filter |
@@ -29,9 +29,10 @@
 //! This is the last check before the wire. It relies only on received messages:
 //!
 //! - only answers to appends and heartbeats leave;
-//! - their term is never above what a leader named;
-//! - an acknowledgement never exceeds what is durable, nor what that member has shown to have; the
-//!   first does not hold for a voter, which is removed for good (module `voter`);
+//! - their term is never above one that a leader named;
+//! - an acknowledgement never exceeds the durable index, nor the last index that the member has
+//!   shown to have; the first does not hold for a voter, which is removed for good (module
+//!   `voter`);
 //! - the context in an answer to a heartbeat is empty, or one that the same member sent;
 //! - the same rejection leaves at most once per `REJECT_INTERVAL`.
 //!

@@ -201,7 +201,7 @@ fn appends_and_heartbeats_between_us_and_the_sender_are_for_the_learner() {
 }
 
 proptest! {
-    /// Whatever is sent, what passes is harmless.
+    /// For any input, the messages that pass are harmless.
     #[test]
     fn what_passes_is_harmless(
         number in 0_u32..26, term in 0_u64..6, index in 0_u64..200, reject: bool,

@@ -1,9 +1,9 @@
 //! Polls the primary for its member list and the releases of its voters. IO.
 //!
 //! The list tells where to dial. A member is new when any member lists it and gone when none does;
-//! lists differ for a moment, because each member answers from what it has applied. Up to 3.5 a
-//! member that was restarted goes through old lists again, so a list without us does not count; if
-//! there are no others for long, we are gone.
+//! lists differ for a moment, because each member answers from the entries that it has applied. Up
+//! to 3.5 a member that was restarted goes through old lists again, so a list without us does not
+//! count; if there are no others for long, we are gone.
 //!
 //! Our own `/version` mirrors the smallest of the voters: anything lower would lower the cluster
 //! version of a 3.5 cluster, none at all would keep it from rising.

@@ -1,7 +1,7 @@
 //! How a planned switch-over freezes a primary: by two alarms for a member that does not exist.
 //!
 //! A primary under the alarm CORRUPT changes no key and no lease, so the entry that raises it marks
-//! the last state that the standby must have. What comes after it is refused until the alarms are
+//! the last state that the standby must have. Later requests are refused until the alarms are
 //! cleared, but for changes of users. Up to 3.5 these are not even checked then, so they wait for
 //! that.
 //!

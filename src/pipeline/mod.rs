@@ -45,11 +45,11 @@ pub enum HistoryPolicy {
     Auto,
 }
 
-/// What the caller is to do next.
+/// The caller's next step.
 #[derive(Debug)]
 pub enum Polled {
     Batch(Box<Batch>),
-    /// Wait for entries, as what there is changes nothing that is worth a transaction, or a
+    /// Wait for entries, as the pending ones change nothing that is worth a transaction, or a
     /// revision that the primary does not have. After this time, if there is one, call
     /// [`Pipeline::write_all`].
     Hold(Option<Duration>),

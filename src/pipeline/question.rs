@@ -11,7 +11,7 @@ use crate::pipeline::entry::Op;
 /// The upper half of such a member's id.
 const MARK: u64 = 0x4153_4b45;
 
-/// What a look at alarms is in the log.
+/// The alarm action that a query has in the log.
 const GET: i32 = 0;
 
 /// A member id for a new question.

@@ -15,7 +15,7 @@ use crate::pipeline::resolve::{
 };
 use crate::pipeline::{CommittedEntry, Pipeline, PipelineError, Resolver, entry};
 
-/// What members ran, or run: everything from the lowest to the highest release.
+/// The releases that members ran, or run: all from the lowest to the highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub lowest: Version,
@@ -49,12 +49,12 @@ pub struct Answer {
     pub asked_at: RaftIndex,
 }
 
-/// What is known of the primary's members.
+/// The known releases of the primary's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// What its voters run now.
+    /// The releases that its voters run now.
     pub running: Span,
-    /// What they were asked about, in this order.
+    /// Their answers, in the order of the questions.
     pub answers: Vec<Answer>,
 }
 
@@ -124,21 +124,21 @@ enum Ahead {
     Never,
 }
 
-/// Less than what may be received and not be in the standby.
+/// Less than the limit on data that is received but not yet in the standby.
 pub(super) const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 const NEWEST: Version = LAST_KNOWN[LAST_KNOWN.len() - 1];
 const BEYOND_KNOWN: Version = Version::new(NEWEST.major, NEWEST.minor, NEWEST.patch + 1);
 
-/// What a member may run that has started: an operator may have gone back to an older release.
+/// The releases that a member may run after a start: an operator may have downgraded it.
 const ANY: Span = Span {
     lowest: Version::new(LAST_KNOWN[0].major, LAST_KNOWN[0].minor, 0),
     highest: NEWEST,
 };
 
 impl Pipeline {
-    /// From now on the primary applies entries so. `before`: what may have applied the first of
-    /// them, if that is known; `voters`: the primary's, before that entry.
+    /// From now on the primary applies entries so. `before`: the releases that may have applied the
+    /// first of them, if that is known; `voters`: the primary's, before that entry.
     pub fn set_judge(&mut self, judge: Judge, before: Option<Span>, voters: &[MemberId]) {
         let seen = match judge {
             Judge::Rules(rules) => return self.state.set_rules(rules),
@@ -160,7 +160,7 @@ impl Resolver {
         self.releases.as_ref().map(|(releases, _)| releases.span())
     }
 
-    /// The members that are to be asked what they run.
+    /// The members that must be asked for their release.
     #[must_use]
     pub fn unknown_members(&self) -> BTreeMap<MemberId, Started> {
         let releases = self.releases.as_ref();
@@ -217,7 +217,7 @@ impl Resolver {
         Ok(judges.is_open)
     }
 
-    /// What the entries after the next one tell of the release that applied it.
+    /// Searches the entries after the next one for evidence of the release that applied it.
     fn look_ahead(&mut self, is_open: bool) -> Ahead {
         let Some((releases, _)) = &mut self.releases else {
             return Ahead::Never;
@@ -256,7 +256,7 @@ impl Resolver {
 
 #[derive(Clone, Debug)]
 pub(super) struct Releases {
-    /// What applied the first entries. Counts as long as no member is known.
+    /// The releases that applied the first entries. Counts as long as no member is known.
     before: Span,
     voters: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Member>,
@@ -266,16 +266,16 @@ pub(super) struct Releases {
 
 #[derive(Clone, Copy, Debug)]
 struct Member {
-    /// What it runs, or ran before its last start; none if it does not count.
+    /// The releases that it runs, or ran before its last start; none if it does not count.
     runs: Option<Span>,
-    /// Its last start, if it is not known what it runs since then.
+    /// Its last start, if its release since then is unknown.
     started: Option<RaftIndex>,
     /// Whether the log has that start.
     is_logged: bool,
 }
 
 impl Member {
-    /// What it answered about its last start.
+    /// Its answer about its last start.
     fn answer(&self, id: MemberId, answers: &[Answer]) -> Option<Answer> {
         let started = self.started?;
         let mut answers = answers.iter();
@@ -317,7 +317,7 @@ impl Releases {
     /// A member says in this entry that it has started.
     fn note_start(&mut self, id: MemberId, index: RaftIndex) {
         let runs = self.members.get(&id).and_then(|member| {
-            // If it never said what it ran, it may have been either.
+            // If its release was never confirmed, it may have been either.
             let answer = member.answer(id, &self.answers);
             either(
                 member.runs,
@@ -390,7 +390,7 @@ impl Releases {
         }
     }
 
-    /// What the next process must reckon with.
+    /// The releases that the next process must reckon with.
     pub(super) fn span(&self) -> Span {
         // At the beginning of the log nothing tells of another release yet, so the release that was
         // found when we joined stands for all, as it does after a snapshot.
@@ -408,7 +408,8 @@ impl Releases {
         spans.reduce(Span::and).unwrap_or(self.before)
     }
 
-    /// What may have applied the entry at `index`, which comes after all others so far.
+    /// The releases that may have applied the entry at `index`, which comes after all others so
+    /// far.
     pub(super) fn of(&mut self, index: RaftIndex) -> Judges {
         let (mut span, mut is_open) = (None, false);
         for (id, member) in &mut self.members {
@@ -457,7 +458,8 @@ mod tests {
         (!judges.is_open).then_some(judges.span)
     }
 
-    /// Such as 3.5.27, which lets some do what the last one of each minor release refuses.
+    /// Such as 3.5.27, which allows some requests that the last patch of each minor release
+    /// refuses.
     #[test]
     fn any_patch_release_may_have_started() {
         let judges = Judges {

@@ -216,7 +216,7 @@ fn an_ordering_compare_is_asked_of_the_standby_after_everything_before_it() {
 fn values_are_read_by_and_by() {
     let names: Vec<String> = (0..1_000).map(|name| format!("{name:04}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    // How many are read each time, and what the entry writes, if this key has a small value.
+    // How many are read each time, and the entry's writes, if this key has a small value.
     let read = |small: &str| {
         let value = |name: &[u8]| if name == small.as_bytes() { "a" } else { "z" };
         let mut pipeline = pipeline(HistoryPolicy::Last);
@@ -462,7 +462,7 @@ fn what_is_in_scope_may_decide_for_all() {
     }
 }
 
-/// What is not in scope is told to the ledger, so it counts.
+/// Keys outside the scope are recorded in the ledger, so they count.
 #[test]
 fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
     let limits = Limits {
@@ -519,7 +519,7 @@ fn an_aligned_standby_gets_no_revision_of_its_own() {
     assert_eq!(batch(&mut pipeline).0.len(), RIDING_MAX);
 }
 
-/// What waits for a revision changes no key, so a value can be read before it is written.
+/// Entries that wait for a revision change no key, so a value can be read before they are written.
 #[test]
 fn a_value_is_read_while_entries_wait_for_a_revision() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
@@ -890,7 +890,7 @@ fn the_deepest_txn_fits_on_the_stack_of_a_thread() {
         assert_eq!(next(&mut pipeline), Some((1, None)));
         pipeline.state().keys().len()
     };
-    // Half of what tokio's have, as others are on it too.
+    // Half the stack of a tokio thread, which has other frames on it too.
     let thread = std::thread::Builder::new().stack_size(1 << 20);
     let keys = thread.spawn(move || [resolved(false), resolved(true)]);
     assert_eq!(keys.unwrap().join().unwrap(), [1, 0]);

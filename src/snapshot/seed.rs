@@ -1,15 +1,15 @@
 //! Writes the database that a standby begins with, from one of its primary. Pure.
 //!
-//! | bucket | what is in it |
+//! | bucket | contents |
 //! | --- | --- |
 //! | `key` | the primary's records, history included, without leases; then our own keys |
 //! | `authUsers`, `authRoles` | those of the primary |
 //! | `auth` | the primary's revision; requests are not checked |
-//! | `meta` | what the primary compacted |
+//! | `meta` | the primary's compact revision |
 //! | the others | nothing: `snapshot restore` names the members, and they agree on a version |
 //!
 //! Our own keys are further changes of the primary's last revision, so the standby begins exactly
-//! there. What the primary itself has under reserved names is left out.
+//! there. The primary's own keys under reserved names are left out.
 //!
 //! # Source
 //! etcd `etcdutl/snapshot/v3_snapshot.go`, 3.5 to 3.7; `clientv3/snapshot/v3_snapshot.go`, 3.4.
@@ -41,11 +41,11 @@ impl From<bbolt::BboltError> for SeedError {
     }
 }
 
-/// Writes the database of a standby to `out`. `contents`: what `source` was read to hold; `own`:
-/// our keys with their values.
+/// Writes the database of a standby to `out`. `contents`: as read from `source`; `own`: our keys
+/// with their values.
 ///
 /// # Errors
-/// [`SeedError`]; what was written then is no database.
+/// [`SeedError`]; the output is then not a valid database.
 pub fn write_seed<S: PageSource, W: Write + Seek>(
     source: S,
     contents: &Contents,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::page::Page;
 
-/// What is shorter than that is not worth a line.
+/// A shorter lapse is not worth a log line.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]

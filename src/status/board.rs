@@ -1,4 +1,4 @@
-//! Where the tasks hang up what they show, and where the status page reads it.
+//! Where the tasks publish their status, and where the status page reads it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -22,12 +22,12 @@ use crate::tls::Tls;
 pub enum Phase {
     /// Another replica has the lock; which one.
     Waiting(String),
-    /// Looking for itself in the primary's membership; what it waits for.
+    /// Looking for itself in the primary's membership; with the reason for waiting.
     Joining(String),
-    /// Asking the standby what it holds; what it waits for.
+    /// Loading the standby's state; with the reason for waiting.
     Contacting(String),
     Streaming,
-    /// Installing a snapshot, or waiting for one; what it waits for.
+    /// Installing a snapshot, or waiting for one; with the reason for waiting.
     Installing(Option<String>),
     Halted(Halt),
 }
@@ -49,9 +49,9 @@ pub struct Board {
     pub scope: String,
     /// The peer URL of this process.
     pub url: String,
-    /// What its messages mean by the commands that they name.
+    /// The full form of the commands that its messages name.
     pub commands: Commands,
-    /// What protects its links.
+    /// The TLS configuration of its links.
     pub protected: Vec<Tls>,
     pub events: Events,
     /// How often all keys of the standby are to be checked, if ever.
@@ -139,7 +139,7 @@ impl Board {
         heard.max(told.unwrap_or_default()).0
     }
 
-    /// Forgets what a stream has shown that is over.
+    /// Clears the status of a stream that has ended.
     pub fn clear(&self) {
         self.joined.send_replace(None);
         self.standby.send_replace(None);

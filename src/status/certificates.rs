@@ -1,4 +1,4 @@
-//! What is shown of the certificates of each protected link.
+//! The status of the certificates of each protected link.
 
 use std::time::SystemTime;
 
@@ -14,7 +14,7 @@ pub struct CertificatesPage {
     pub is_verified: bool,
     /// When the first of its certificates expires, in seconds since 1970.
     pub expires: Option<u64>,
-    /// What a person must do about them.
+    /// The action that an operator must take on them.
     pub alarm: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The last things that happened: what the log says at level info and above. IO only for the time.
+//! The latest events: log records at level info and above. IO only for the time.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::page::Page;
 
-/// What a point stands for.
+/// The time span of a point.
 const EVERY: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 360;
 
@@ -67,7 +67,7 @@ impl History {
         let point = Point {
             lag_seconds: page.known_lag().map(|lag| lag.seconds),
             is_in_sync: (page.phase != "waiting").then_some(page.not_in_sync.is_none()),
-            // What an installation brings at once is not the pace of the primary.
+            // The jump in revisions from an installation is not the pace of the primary.
             writes: revision
                 .zip(before)
                 .map(|(revision, before)| (revision - before).max(0)),

@@ -55,7 +55,7 @@ impl Page {
         }
     }
 
-    /// What is to be said beside "in sync" if the scope matches no key.
+    /// The note shown beside "in sync" if the scope matches no key.
     pub(super) fn of_nothing(&self) -> Option<String> {
         let is_said = self.not_in_sync.is_none() && self.scope_keys.is_of_nothing();
         is_said.then(|| {

@@ -124,7 +124,7 @@ impl Page {
         page
     }
 
-    /// Works out what follows from the figures.
+    /// Draws the conclusions from the figures.
     fn conclude(
         &mut self,
         board: &Board,
@@ -194,7 +194,7 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
     since.unwrap_or_default().as_secs_f64()
 }
 
-/// The phase's name, what it waits for, and why it halted.
+/// The phase's name, why it waits, and why it halted.
 fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
     match phase {
         Phase::Waiting(what) => ("waiting", Some(what), None),

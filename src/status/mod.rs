@@ -1,5 +1,5 @@
-//! Shows what the process does: routes for people, scrapers and probes, on a thread of their own,
-//! so that they answer when everything else is stuck.
+//! Serves the status of the process: routes for people, scrapers and probes, on a thread of their
+//! own, so that they answer when everything else is stuck.
 //!
 //! | path | answer |
 //! | --- | --- |

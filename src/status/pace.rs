@@ -64,7 +64,7 @@ impl Pace {
         (span >= SPAN_MIN).then(|| f64::from(entries) / span.as_secs_f64())
     }
 
-    /// What an entry takes on average.
+    /// The average size of an entry.
     pub(super) fn entry_bytes(&self) -> Option<u64> {
         self.entry_bytes
     }

@@ -27,7 +27,7 @@ pub struct Page {
     pub scope_keys: KeysPage,
     /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming` or `halted`.
     pub phase: String,
-    /// What is waited for while waiting, joining or contacting.
+    /// The reason for the delay while waiting, joining or contacting.
     pub waiting_for: Option<String>,
     pub halted: Option<HaltedPage>,
     /// Why this process cannot do its job; none if it can.
@@ -64,7 +64,7 @@ pub struct Page {
     pub raft: RaftPage,
     /// How far the standby is behind. Only version 0.1.0 has none, where it cannot tell.
     pub lag: Option<LagPage>,
-    /// What would be lost if the primary were lost now.
+    /// The data that would be lost if the primary were lost now.
     #[serde(default)]
     pub loss: LossPage,
     /// How long the primary's log would wait for this process; none where that cannot be told.
@@ -73,10 +73,10 @@ pub struct Page {
     pub revision: RevisionPage,
     pub batches: BatchesPage,
     pub entries: BTreeMap<String, Tally>,
-    /// Indexes of entries on which members of the primary may disagree. The standby holds what
-    /// most of them did; compare the members.
+    /// Indexes of entries on which members of the primary may disagree. The standby follows the
+    /// majority; compare the members.
     pub disagreements: Vec<u64>,
-    /// The last comparison of the standby's keys with what they should be.
+    /// The last comparison of the standby's keys with their expected state.
     #[serde(default)]
     pub check: Option<CheckPage>,
     /// How often there is to be one; none for never.
@@ -94,7 +94,7 @@ pub struct Page {
     pub standby_trouble: Option<String>,
     /// Users and roles of the standby, once the primary has any.
     pub standby_users: Option<UsersPage>,
-    /// What happened last, the latest first.
+    /// Recent events, the latest first.
     #[serde(default)]
     pub events: Vec<EventPage>,
 }
@@ -121,12 +121,12 @@ pub struct ProofPage {
     pub seconds_ago: f64,
 }
 
-/// What would be lost with the primary: what the standby lacks.
+/// The data that the standby lacks, and that would be lost with the primary.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LossPage {
     /// Entries; none if that cannot be told.
     pub entries: Option<u64>,
-    /// About what they take.
+    /// Their approximate size.
     pub bytes: Option<u64>,
     /// They were written within the last so many seconds.
     pub seconds: Option<f64>,
@@ -146,7 +146,7 @@ pub struct HeadroomPage {
     pub entries_per_second: Option<f64>,
 }
 
-/// A comparison of the standby's keys with what they should be.
+/// A comparison of the standby's keys with their expected state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CheckPage {
     pub keys: usize,
@@ -159,7 +159,7 @@ pub struct CheckPage {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HaltedPage {
-    /// What happened, where, and the remedy.
+    /// The error, its place, and the remedy.
     pub reason: String,
     pub exit_code: u8,
 }

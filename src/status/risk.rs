@@ -1,4 +1,4 @@
-//! What a loss would cost now: that of the primary, and that of this process for a while. Pure.
+//! The cost of losing the primary now, and of losing this process for a while. Pure.
 
 use super::pace::Pace;
 use super::page::{HeadroomPage, LossPage, Page};
@@ -109,7 +109,7 @@ mod tests {
         let headroom = page.headroom.unwrap();
         assert_eq!((headroom.entries, headroom.seconds), (4_950, Some(495.0)));
 
-        // No member says what the primary writes now, but what is missing has been so for longer.
+        // No member reports the primary's new writes, but the missing entries keep getting older.
         let halted = Halt::new(Exit::Halted, &"x");
         board.phase.send_replace(Phase::Halted(halted));
         let page = Page::of(&board, now + Duration::from_secs(60));

@@ -93,7 +93,7 @@ pub fn serve(
     Ok(())
 }
 
-/// Notes for rates, the charts and the log what there is to see, until the process ends.
+/// Samples the status for rates, the charts and the log, until the process ends.
 async fn look(shown: Arc<Shown>) {
     let mut announced = Announced::default();
     let mut ticks = tokio::time::interval(LOOK_EVERY);

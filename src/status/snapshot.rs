@@ -1,4 +1,4 @@
-//! What the status page says of snapshots. Pure but for the clock that the caller passes in.
+//! The snapshot section of the status page. Pure but for the clock that the caller passes in.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ pub struct SnapshotPage {
     pub index: u64,
     /// The member that sends it, in hexadecimal.
     pub from: Option<String>,
-    /// `receiving`, `failed: ..`, or what the installation is at.
+    /// `receiving`, `failed: ..`, or the stage of the installation.
     pub stage: String,
     /// Bytes of the database received.
     pub received_bytes: u64,

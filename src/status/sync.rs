@@ -1,4 +1,4 @@
-//! What the page says of its three questions: can this process do its job, does the standby follow
+//! The page's answers to its three questions: can this process do its job, does the standby follow
 //! the primary, and how far is it behind. Pure.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 /// How long a proof holds. There is a new one every second while the standby keeps up.
 const PROVEN_FOR: Duration = Duration::from_secs(5);
 /// A leader names the end of its log with entries, and not in heartbeats. After a few of these it
-/// sends what a learner lacks.
+/// sends the entries that a learner lacks.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 
 impl Page {
@@ -119,7 +119,7 @@ impl Page {
             })
     }
 
-    /// As a voter we may have acknowledged what the standby never gets.
+    /// As a voter we may have acknowledged entries that the standby never gets.
     fn why_a_voter(&self) -> Option<String> {
         let us = self.member_id.as_deref().unwrap_or("ID");
         self.is_voter.then(|| {
@@ -219,7 +219,7 @@ fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Stri
         return Some("the leader has not said yet how far the primary is".to_owned());
     }
     let behind = behind.filter(|_| missing > 0)?;
-    // What was missing in the beginning is older than we know.
+    // Entries that were missing from the start are older than we know.
     let is_late = behind > PROVEN_FOR.as_secs_f64() || followed - behind < told_after;
     is_late.then(|| {
         format!(

@@ -1,5 +1,5 @@
-//! The page for people: one document with its style and its script, so that it needs nothing but
-//! an answer of this process, under whatever path a proxy shows it.
+//! The page for people: one document with its style and its script, so that it needs nothing but an
+//! answer of this process, under any path at which a proxy shows it.
 
 use axum::http::{HeaderName, header};
 use axum::response::{Html, IntoResponse, Response};
@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 const DOCUMENT: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
-/// One scope: what the first ones define is used by the last.
+/// One scope: the last file uses the definitions of the earlier ones.
 const SCRIPT: &str = concat!(
     "\"use strict\";\n",
     include_str!("web/text.js"),
@@ -19,7 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("web/page.js"),
 );
 
-/// The document and what a browser may do with it.
+/// The document and its content security policy.
 #[derive(Clone, Debug)]
 pub(super) struct Web {
     document: String,
@@ -51,7 +51,7 @@ impl Web {
     }
 }
 
-/// As a policy names what may stand in the document.
+/// The hash by which a policy allows an inline script or style.
 fn hash(text: &str) -> String {
     format!("sha256-{}", STANDARD.encode(Sha256::digest(text)))
 }

@@ -1,9 +1,9 @@
 //! The certificates of a link, read again whenever a file has changed. IO.
 //!
 //! ```text
-//! each handshake, the clock --> read the files --same--> what there is
-//!                                  +--new and valid--> takes its place
-//!                                  +--unusable, or not valid yet--> what there is, and why
+//! each handshake, the clock --> read the files --same--> the current certificates
+//!                                  +--new and valid--> replace the current ones
+//!                                  +--unusable, or not valid yet--> the current ones, and why
 //! ```
 //!
 //! Files are told apart by their content, so it does not matter how they were replaced.

@@ -1,4 +1,4 @@
-//! Learns what each member of a cluster takes, by requests that change nothing. IO.
+//! Finds the request limits of each member of a cluster, with requests that change nothing. IO.
 //!
 //! A member refuses a message that is too long before it reads it, and says how long one may be. So
 //! it is asked for a key with a name of that length: that is no write, and leaves no entry in the
@@ -25,7 +25,7 @@ use crate::peer::flags::Flags;
 /// etcd's own defaults.
 const REQUEST_BYTES: u64 = 3 << 19;
 const QUOTA_BYTES: u64 = 2 << 30;
-/// What a message may have beside a request.
+/// The overhead that a message may have on top of its request.
 const OVERHEAD_BYTES: u64 = 512 << 10;
 /// Longer ones are not tried: more memory than any member should need for one.
 const TRIED_BYTES_MAX: u64 = 1 << 30;
@@ -103,8 +103,8 @@ async fn ask(greeted: &Greeted, name: &str) -> Option<Limits> {
     })
 }
 
-/// The longest request that it takes. What it was told is where to begin: a file or a variable may
-/// say something else.
+/// The longest request that the member accepts. `told` is only a starting point: a file or a
+/// variable may set another limit.
 async fn longest(member: &Cluster, told: u64) -> Option<u64> {
     let connection = member.link().await.ok()?;
     let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);

@@ -169,7 +169,7 @@ struct Lines<'a, W> {
 }
 
 impl<W: Write> Lines<'_, W> {
-    /// Prints what the two databases have; None for nothing of that name.
+    /// Prints an item as each of the two databases has it; None where it is missing.
     fn print(&mut self, kind: &str, name: &str, sides: [Option<Fields>; 2]) -> Result<(), Stop> {
         *self.totals.entry(kind.to_owned()).or_default() += 1;
         let [first, second] = sides;

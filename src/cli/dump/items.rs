@@ -1,5 +1,5 @@
-//! What a database holds as items with names and fields. Values and secrets are only shown if asked
-//! for, and are compared all the same.
+//! The contents of a database as items with names and fields. Values and secrets are only shown if
+//! asked for, and are compared all the same.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub(super) type Fields = Map<String, Value>;
 /// One thing that a database holds.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Item {
-    /// What it is: `user`, `lease`.
+    /// The kind of item, such as `user` or `lease`.
     pub(super) kind: &'static str,
     /// Which one.
     pub(super) name: String,
@@ -39,7 +39,7 @@ pub(super) struct Item {
     pub(super) secret: Option<Secret>,
 }
 
-/// A database file and what it holds.
+/// A database file and its contents.
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) path: PathBuf,
@@ -60,7 +60,7 @@ impl Opened {
         let failed =
             |error: snapshot::DatabaseError| format!("{}: {}", path.display(), with_causes(&error));
         let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
-        // The structure first: it says what is missing of a file that is cut short.
+        // The structure first: its error tells which part of a truncated file is missing.
         let contents = snapshot::read(&file).map_err(failed)?;
         if !skip_hash_check {
             snapshot::check_hash(&file).map_err(failed)?;
@@ -74,7 +74,7 @@ impl Opened {
     }
 }
 
-/// Bytes as text: what is not printable ASCII is escaped, and the backslash, too.
+/// Bytes as text: backslashes and bytes that are not printable ASCII are escaped.
 pub(super) fn text(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }
@@ -143,7 +143,7 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
     items
 }
 
-/// What there is once.
+/// The fields that a database has only once.
 pub(super) fn state(contents: &Contents) -> Fields {
     let members = |ids: &[MemberId]| Value::from_iter(ids.iter().map(ToString::to_string));
     let conf_state = contents.raft.conf_state.as_ref();
@@ -239,7 +239,7 @@ fn leases(contents: &Contents) -> impl Iterator<Item = Item> {
     })
 }
 
-/// What is known of a key beside its value.
+/// A key's metadata, without its value.
 pub(super) fn key(key: &LiveKey<'_>) -> Fields {
     fields(json!({
         "created": key.created,
@@ -250,5 +250,5 @@ pub(super) fn key(key: &LiveKey<'_>) -> Fields {
     }))
 }
 
-/// Stands for what is not shown.
+/// The placeholder for a hidden value.
 pub(super) const HIDDEN: &str = "(hidden)";

@@ -1,4 +1,4 @@
-//! Entries as lines, with what they did where that can be worked out.
+//! Entries as lines, with their effects where these can be worked out.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -59,7 +59,7 @@ impl<'a, W: Write> Lines<'a, W> {
         }
     }
 
-    /// What works out effects, as long as anything can.
+    /// The resolver of effects, as long as they can be worked out.
     pub(super) fn effects(&mut self) -> Option<&mut Effects> {
         self.effects.as_mut()
     }
@@ -111,7 +111,7 @@ impl<'a, W: Write> Lines<'a, W> {
         let Some(effects) = &mut self.effects else {
             return;
         };
-        // What the state holds already is not worked out again.
+        // Entries that the state already includes are not resolved again.
         if entry.index <= effects.state().position().index {
             return;
         }
@@ -189,7 +189,7 @@ impl<'a, W: Write> Lines<'a, W> {
     }
 }
 
-/// What an entry did; null if it did nothing.
+/// The effect of an entry; null if it had none.
 fn effect(resolved: &Resolved) -> Value {
     if matches!(resolved.outcome, Outcome::None(_)) {
         return Value::Null;

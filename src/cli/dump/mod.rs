@@ -1,4 +1,4 @@
-//! `etcd-syncer dump`: what is in files of the primary, one subcommand for each kind.
+//! `etcd-syncer dump`: shows the contents of the primary's files, one subcommand for each kind.
 
 mod diff;
 mod items;
@@ -46,11 +46,11 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
 /// Why a dump ends early, or does not end well.
 #[derive(Debug)]
 enum Stop {
-    /// What is read cannot be.
+    /// The input is invalid.
     Input(String),
-    /// What was compared is not the same, as was printed.
+    /// The compared databases differ; the differences were printed.
     Differs,
-    /// What is to be compared cannot be read.
+    /// An input of the comparison cannot be read.
     CannotTell(String),
     /// The options make no sense together.
     Usage(String),

@@ -21,7 +21,7 @@ pub(super) fn range(range: &KeyRange) -> Value {
     }
 }
 
-/// Leaves out what is empty.
+/// Leaves out empty fields.
 fn filled<const N: usize>(pairs: [(&str, Value); N]) -> Fields {
     let is_filled = |value: &Value| match value {
         Value::Null | Value::Bool(false) => false,
@@ -53,7 +53,7 @@ fn member(id: u64) -> Value {
 }
 
 impl Show {
-    /// What `op` says.
+    /// The fields of `op`.
     pub(super) fn op(self, op: &Op) -> Fields {
         match op {
             Op::Empty

@@ -45,7 +45,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     Ok(())
 }
 
-/// What there is to say about the file itself.
+/// The fields that describe the file itself.
 fn file(opened: &Opened, hash_was_skipped: bool) -> Fields {
     let meta = &opened.contents.database;
     let size = snapshot::bbolt::PageSource::size(&opened.file);

@@ -93,7 +93,7 @@ fn membership(wal: &Wal<Directory>) -> Membership {
     Membership::new([], &group.map(conf_state_to_raft).unwrap_or_default())
 }
 
-/// What works out effects: from the first entry on, or from --state. None for a captured log that
+/// The resolver of effects: from the first entry on, or from --state. None for a captured log that
 /// needs a state and was given none.
 fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Effects>, Stop> {
     let first = wal.first();
@@ -168,7 +168,7 @@ fn from_database(
     Ok(effects)
 }
 
-/// What there is to say about the whole log, in order.
+/// The fields that describe the whole log, in order.
 fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
     let metadata = wal.metadata();
     let state = wal.hard_state();

@@ -1,5 +1,4 @@
-//! What a person reads at a glance: ten lines, and one more for each thing that needs an operator.
-//! Pure.
+//! The status at a glance: ten lines, and one more for each problem that needs an operator. Pure.
 
 use std::time::Duration;
 
@@ -95,7 +94,7 @@ fn progress(snapshot: &SnapshotPage) -> String {
     )
 }
 
-/// What is gone if the primary is.
+/// The data that would be lost with the primary.
 fn loss(page: &Page) -> String {
     let loss = &page.loss;
     if let Some(why) = &loss.unknown {
@@ -271,7 +270,7 @@ fn happened(event: &EventPage) -> String {
     format!("{clock} {}{times}", event.text)
 }
 
-/// What needs a person.
+/// The problems that need an operator.
 fn alarms(page: &Page) -> Vec<String> {
     let warnings = page.source.rows.iter().filter(|row| row.is_warning);
     let mut alarms: Vec<String> = warnings

@@ -57,7 +57,7 @@ pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// What the standby lacks, and what becomes of it.
+/// Describes the entries that the standby lacks, and whether they are recovered or lost.
 pub(super) fn describe_missing(
     known: &Known,
     remains: &Remains,

@@ -1,7 +1,7 @@
 //! Reads a member's write-ahead log (WAL), its raft log on disk.
 //!
 //! ```text
-//!  files --decoder--> records --survey--> what the log is made of     first pass
+//!  files --decoder--> records --survey--> the log's structure         first pass
 //!                                            |
 //!  files --decoder--> records ------------> entries, in order         second pass
 //! ```

@@ -8,7 +8,7 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 
-/// A deletion that is under way, and what the checkpoint says once it is done.
+/// A deletion that is under way, and the checkpoint's position once it is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     pub lease: LeaseId,
@@ -66,7 +66,7 @@ impl Checkpoint {
         let Some(done) = self.deletion.take() else {
             return;
         };
-        // Otherwise a snapshot is due, whatever the keys are.
+        // Otherwise a snapshot is due, regardless of the keys.
         if self.phase == Phase::Streaming {
             self.index = done.index;
             self.term = done.term;

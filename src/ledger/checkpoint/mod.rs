@@ -1,4 +1,4 @@
-//! What the standby durably holds, and what the primary may be told of it.
+//! The position that the standby durably holds, and how much of it may be acknowledged.
 
 mod codec;
 mod deletion;

@@ -17,7 +17,7 @@ pub struct Place {
     pub first_journal: u64,
     /// One after the last.
     pub next_journal: u64,
-    /// What the key of all digests was made of.
+    /// The random bytes from which the key of all digests is derived.
     pub digest_key: [u8; 32],
 }
 

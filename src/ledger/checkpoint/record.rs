@@ -80,7 +80,7 @@ pub enum Phase {
         /// The snapshot's index; 0 if none is known yet.
         index: RaftIndex,
         term: Term,
-        /// What to compare the snapshot with.
+        /// The state to compare the snapshot with.
         basis: Basis,
     },
 }
@@ -94,7 +94,7 @@ impl Phase {
     };
 }
 
-/// Where it is known from what a standby holds while a snapshot is being installed.
+/// The source of truth for a standby's contents while a snapshot is being installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
     /// The ledger, which is kept up to date with each key that is written.

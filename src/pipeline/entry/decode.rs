@@ -1,4 +1,4 @@
-//! Bytes of one committed entry to what it asks for. Pure.
+//! Decodes the bytes of one committed entry into its request. Pure.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,13 +12,14 @@ use crate::etcd::wire::{Wire, WireFields};
 
 /// Decodes one committed entry.
 ///
-/// Refuses whatever it does not know completely: another entry type, another kind of request, no
-/// request or several, a request without an id, bytes that etcd would not have written. Only what a
-/// client can have put into its request is left out, and noted: see [`LeftOut`].
+/// Refuses any entry that it does not know completely: another entry type, another kind of request,
+/// no request or several, a request without an id, bytes that etcd would not have written. Only
+/// unknown parts that a client can have put into its request are left out, and noted: see
+/// [`LeftOut`].
 ///
 /// # Errors
-/// What is not understood, with the entry's index. The stream must halt: the entry may have changed
-/// anything.
+/// The part that is not understood, with the entry's index. The stream must halt: the entry may
+/// have changed anything.
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.

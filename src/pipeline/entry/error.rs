@@ -1,8 +1,8 @@
-//! What the decoder refuses.
+//! The errors of the decoder.
 
 use crate::etcd::ids::RaftIndex;
 
-/// An entry that is not understood. Always a halt: going on would skip what the entry did.
+/// An entry that is not understood. Always a halt: going on would skip the entry's effect.
 ///
 /// No message holds a value, a name or a secret of the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +26,7 @@ pub enum Problem {
          and if it does, compare the entry on the primary's members with etcd-dump-logs"
     )]
     Content {
-        /// Where and what, without any content.
+        /// The place and kind of the finding, without any content.
         finding: String,
     },
     /// All fields are known, and writing the message again gives another length.

@@ -1,6 +1,6 @@
 //! Turns the bytes of committed entries into typed operations. Pure.
 //!
-//! What is not understood completely is refused: see [`decode`].
+//! An entry that is not understood completely is refused: see [`decode`].
 
 mod decode;
 mod error;

@@ -1,4 +1,4 @@
-//! What an entry asks for, as a closed set.
+//! The requests that an entry can carry, as a closed set.
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::{etcdpb, raftpb};

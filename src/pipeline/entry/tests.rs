@@ -53,7 +53,7 @@ fn decode_op(request: &Request) -> Op {
     entry.op
 }
 
-/// One request of each kind with every field set, and what it is decoded to.
+/// One request of each kind with every field set, and the op that it decodes to.
 fn every_request() -> Vec<(Request, Op)> {
     let mut all = Vec::new();
     macro_rules! with {
@@ -707,8 +707,7 @@ proptest! {
         let _ = decode(&committed(kind, data));
     }
 
-    /// What is accepted as a whole is a v2 request or exactly what the request says when written
-    /// again.
+    /// An entry that is accepted whole is a v2 request, or equals its request encoded again.
     #[test]
     fn changed_entries_are_decoded_or_refused(data in mutated()) {
         if let Ok(entry) = decode(&committed(0, data.clone())) {

@@ -50,8 +50,7 @@ struct Milestone {
 const MILESTONES_MAX: usize = 4096;
 
 impl Milestones {
-    /// Begins where the standby's revision `standby` holds what the primary's revision `primary`
-    /// does.
+    /// Begins where the standby's revision `standby` matches the primary's revision `primary`.
     #[must_use]
     pub fn new(primary: Revision, standby: i64) -> Self {
         Self {
@@ -80,7 +79,7 @@ impl Milestones {
     }
 
     /// At which revision to compact the standby when the primary is compacted at `compacted`; none
-    /// if that lies before everything that is known. What lies before it is forgotten.
+    /// if that lies before everything that is known. Earlier revisions are forgotten.
     pub fn compact(&mut self, compacted: Revision) -> Option<i64> {
         let count = self
             .points

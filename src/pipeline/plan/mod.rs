@@ -1,7 +1,7 @@
 //! Collects updates into batches that a standby can take. Pure.
 //!
 //! Users and roles are not changed by a transaction. Entries that change them come in batches of
-//! their own, as many in a row as there are: what they lead to is done before the batch is written,
+//! their own, as many in a row as there are: their result is applied before the batch is written,
 //! and everything before them is written by then. Only for an aligned standby the next revision is
 //! in that batch, too, as it gets no transaction without one.
 //!
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::scope::Scope;
 
-/// What one transaction of the standby may hold.
+/// The limits of one transaction of the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Operations in a batch, beside the checkpoint. A single larger revision still goes alone.
@@ -39,7 +39,7 @@ pub struct Limits {
     pub txn_ops_max: usize,
 }
 
-/// What to do when a batch touches a key for the second time.
+/// The policy for a batch that touches a key for the second time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum History {
     /// End the batch there, so that the standby shows each state of each key.
@@ -90,7 +90,7 @@ impl Planner {
     }
 
     /// The standby has the primary's revisions, and a batch ends with this one: the standby's next,
-    /// or a later one to merge what comes before it. Then every end and every beginning of a key
+    /// or a later one to merge the revisions before it. Then every end and every beginning of a key
     /// still goes into a revision of its own, which keeps create revisions apart. So does the
     /// creation of a key with a lease, as locks and elections go by its revision, unless that would
     /// take too long: then `merges_leased`.

@@ -416,7 +416,7 @@ fn scopes() -> Vec<Scope> {
     ]
 }
 
-/// What the standby should hold of `primary`, key by key.
+/// The keys of `primary` that the standby should hold.
 fn seen(primary: &Model, scope: &Scope) -> Model {
     let named =
         |(key, kept): (&Bytes, &(Bytes, LeaseId))| Some((scope.to_standby(key)?, kept.clone()));

@@ -14,7 +14,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
 use crate::pipeline::freeze;
 
-/// What an entry did to an alarm. Alarms are not replayed, they would block the standby.
+/// The effect of an entry on an alarm. Alarms are not replayed, they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AlarmChange {
     Raised {
@@ -54,7 +54,7 @@ pub struct Alarms {
 pub(super) struct Candidates {
     /// The first is the reference, if one can be told.
     pub(super) layers: Vec<Layers>,
-    /// True if the first is what most members have.
+    /// True if most members have the first.
     pub(super) is_decidable: bool,
 }
 
@@ -158,7 +158,7 @@ impl Alarms {
         self.raised.iter().any(|(_, raised)| *raised == kind)
     }
 
-    /// What a request does to the set, or why nothing.
+    /// The effect of a request on the set, or why it has none.
     ///
     /// # Source
     /// etcd `server/etcdserver/apply.go`, `Alarm`, 3.4 and 3.5; `apply/uber_applier.go`, 3.6 on.

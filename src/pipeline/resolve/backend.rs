@@ -1,4 +1,4 @@
-//! What each kind of entry does once it has passed all layers, without changing anything yet.
+//! Decides the effect of each kind of entry that has passed all layers, without applying it yet.
 
 use super::change::Change;
 use super::class::{Class, READ_ONLY};
@@ -13,7 +13,7 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::etcdpb;
 use crate::etcd::range::KeyRange;
 
-/// Decides what a request does to `state`, as a member of this view applies it.
+/// Decides the effect of a request on `state`, as a member of this view applies it.
 pub(super) fn decide(
     state: &PrimaryState,
     values: &Values,

@@ -1,10 +1,10 @@
-//! What an op is to the resolver: the one place that names every kind.
+//! Classifies ops for the resolver: the one place that names every kind.
 
 use super::auth::AdminRequest;
 use crate::etcd::pb::etcdpb;
 use crate::pipeline::entry::Op;
 
-/// A request, sorted by what checks it and what it changes.
+/// A request, classified by the checks that it passes and the state that it changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Class<'a> {
     Put(&'a etcdpb::PutRequest),

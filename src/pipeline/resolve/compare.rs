@@ -12,7 +12,7 @@ use crate::etcd::pb::etcdpb::Compare;
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
 use crate::etcd::range::KeyRange;
 
-/// What is known of a compare, or of several together.
+/// The result of a compare, or of several together, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Holds,
@@ -111,8 +111,8 @@ fn fetched<'v>(
     }
 }
 
-/// What a compare looks at, with its operand; an operand of another target counts as none, which is
-/// zero or no bytes.
+/// The field that a compare reads, with its operand; an operand of another target counts as none,
+/// which is zero or no bytes.
 #[derive(Clone, Copy)]
 enum Target<'a> {
     /// A field of the key, which is 0 for a missing key, and the operand.
@@ -140,8 +140,6 @@ impl<'a> Target<'a> {
         }
     }
 }
-
-// What each target reads; all zero of a key that does not exist.
 
 /// Whether `operator` is satisfied by `order`; an unknown operator always is.
 fn matches(operator: i32, order: Ordering) -> bool {

@@ -1,4 +1,4 @@
-//! What an entry does, over all the ways in which members of the primary may take it.
+//! The effect of an entry, over all the ways in which members of the primary may apply it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::txn::View;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::pipeline::entry::Entry;
 
-/// What the majority of members does, and whether others may do something else.
+/// The decision of the majority of members, and whether others may decide differently.
 #[derive(Debug)]
 pub(super) struct Decided {
     pub(super) decision: Decision,
@@ -59,8 +59,9 @@ pub(super) fn decide(
     decided
 }
 
-/// True if patch releases of one minor release may do different things: they differ in who may do
-/// what, in what counts when space is out, in compactions, and in whether their fields are known.
+/// True if patch releases of one minor release may do different things: they differ in permissions,
+/// in the requests refused when space is out, in compactions, and in whether their fields are
+/// known.
 fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
     let request = Class::of(&entry.op);
     let is_special = matches!(
@@ -142,7 +143,7 @@ pub(super) fn decide_by_rules(
     })
 }
 
-/// What another record of the requester, which members may see, says about role root.
+/// Whether the requester has role root in another record that members may see.
 fn former_root(state: &PrimaryState, entry: &Entry) -> Option<bool> {
     let name = &entry.header.username;
     let is_seen = state.settings.rules.former_records_seen && state.former.may_be_seen(name);
@@ -190,7 +191,7 @@ fn sets_text(request: Class<'_>) -> bool {
 struct Views {
     reference: View,
     other: Option<View>,
-    /// True if the reference is what most voters have.
+    /// True if most voters have the reference view.
     is_decidable: bool,
 }
 

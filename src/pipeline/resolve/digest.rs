@@ -85,12 +85,12 @@ pub struct Values {
 }
 
 impl Values {
-    /// Notes what the standby holds under `key`; None if it has no such key.
+    /// Notes the standby's value of `key`; None if it has no such key.
     pub fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
         self.values.insert(key, value);
     }
 
-    /// True if it was noted what the standby holds under `key`.
+    /// True if the standby's value of `key`, or its absence, was noted.
     #[must_use]
     pub fn knows(&self, key: &[u8]) -> bool {
         self.values.contains_key(key)
@@ -101,7 +101,7 @@ impl Values {
         self.values.keys()
     }
 
-    /// What was noted for `key`: None if nothing was.
+    /// The value noted for `key`: None if nothing was noted.
     pub(super) fn of(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         self.values.get(key).map(Option::as_ref)
     }

@@ -1,4 +1,4 @@
-//! What an entry does, decided before anything changes, and how the state takes it in.
+//! The effect of an entry, decided before anything changes, and how it is applied to the state.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(super) enum Effect {
     Grant(LeaseId, i64),
     /// Ends a lease and deletes its keys.
     Revoke(LeaseId, Option<Change>),
-    /// Notes what is left of leases in seconds, which nothing but a new leader of the primary uses.
+    /// Notes the remaining TTLs of leases in seconds, which only a new leader of the primary uses.
     Remaining(Vec<(LeaseId, i64)>),
     Auth(AuthChange),
     Alarm(AlarmChange),
@@ -73,7 +73,7 @@ impl Effect {
         Some(write)
     }
 
-    /// Changes the state, and says what changed.
+    /// Applies the effect to the state, and returns the change.
     pub(super) fn apply(self, state: &mut PrimaryState) -> (Outcome, Change) {
         match &self {
             Self::Auth(update) if !update.users.is_empty() => {

@@ -1,4 +1,4 @@
-//! What the resolver cannot decide.
+//! The errors for entries that the resolver cannot decide.
 
 use std::fmt;
 

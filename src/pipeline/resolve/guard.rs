@@ -16,7 +16,7 @@ use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::pipeline::entry::Header;
 
-/// What a check says; the outer error is that it cannot tell.
+/// The verdict of a check; the outer error means that it cannot tell.
 type Checked = Result<Result<(), Refusal>, Problem>;
 
 /// Ends a check with its refusal, if it is one.
@@ -34,7 +34,7 @@ pub(super) struct Guard<'a> {
     pub(super) state: &'a PrimaryState,
     pub(super) layers: Layers,
     pub(super) view: View,
-    /// What the requester's record says about role root, if members see an older one.
+    /// Whether the requester has role root, if members see an older record.
     pub(super) root: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! What lease requests do.
+//! The effects of lease requests.
 
 use super::change::Change;
 use super::error::Problem;

@@ -1,4 +1,4 @@
-//! Works out what each entry did to the primary, from the entry and the state before it. Pure.
+//! Works out each entry's effect on the primary, from the entry and the state before it. Pure.
 //!
 //! ```text
 //! entry --decide--> Decision --apply--> Resolved
@@ -69,7 +69,7 @@ use effect::Decision;
     reason = "nearly all are done, and none is kept"
 )]
 pub enum Resolution {
-    /// The state is now the one after the entry, and this is what changed.
+    /// The state is now the one after the entry, and this is the change.
     Done(Resolved),
     /// The entry compares values by order, and these keys' values are missing, ascending. The state
     /// is unchanged. Write everything before the entry to the standby, read these keys there, and
@@ -81,7 +81,7 @@ impl PrimaryState {
     /// Takes in the entry after the last one.
     ///
     /// # Errors
-    /// What cannot be decided; the state is unchanged and the stream must halt.
+    /// If the entry cannot be decided; the state is unchanged and the stream must halt.
     pub fn resolve(&mut self, entry: &Entry) -> Result<Resolution, ResolveError> {
         self.resolve_with(entry, &Values::default())
     }

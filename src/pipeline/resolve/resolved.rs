@@ -20,7 +20,7 @@ pub struct Resolved {
     pub disagreement: Option<Disagreement>,
 }
 
-/// An entry that not all members of the primary applied alike, though they agree on what it says.
+/// An entry that not all members of the primary applied alike, though they agree on its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
     pub cause: Cause,

@@ -1,4 +1,4 @@
-//! What differs between releases of etcd in how a committed entry is applied.
+//! The differences between releases of etcd in how a committed entry is applied.
 
 use crate::etcd::version::Version;
 

@@ -52,7 +52,7 @@ impl Lease {
         self.ttl
     }
 
-    /// What was left of the TTL in seconds at the last checkpoint of the lease; 0 without one.
+    /// The remaining TTL in seconds at the last checkpoint of the lease; 0 without one.
     #[must_use]
     pub fn remaining(&self) -> i64 {
         self.remaining
@@ -254,7 +254,7 @@ impl PrimaryState {
         &self.alarms
     }
 
-    /// What is known of `key`; None if it does not exist.
+    /// The metadata of `key`; None if it does not exist.
     #[must_use]
     pub fn key(&self, key: &[u8]) -> Option<&KeyMeta> {
         self.keys.get(key)
@@ -339,14 +339,14 @@ impl PrimaryState {
         }
     }
 
-    /// Notes what is left of a lease, if that exists.
+    /// Notes the remaining TTL of a lease, if that exists.
     pub(super) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.remaining = remaining;
         }
     }
 
-    /// Moves the compact revision, and forgets what is dangerous only above it.
+    /// Moves the compact revision, and forgets the `reputs` up to it: only later ones are dangerous.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.position.compact_revision = revision;
         self.reputs = self

@@ -36,7 +36,7 @@ enum Step<'a> {
     },
 }
 
-/// What a Txn runs, in order, nested ones in their place.
+/// The operations that a Txn runs, in order, nested ones in their place.
 pub(super) struct Plan<'a> {
     steps: Vec<Step<'a>>,
 }
@@ -47,7 +47,7 @@ pub(super) enum Planned<'a> {
     Needs(BTreeSet<Bytes>),
 }
 
-/// Decides every compare of a Txn against the state before the entry, and so what runs.
+/// Decides every compare of a Txn against the state before the entry, and so which branches run.
 pub(super) fn plan<'a>(
     state: &PrimaryState,
     values: &Values,
@@ -130,7 +130,7 @@ impl Plan<'_> {
         })
     }
 
-    /// What the Txn writes when it is not refused; None if nothing.
+    /// The writes of the Txn when it is not refused; None if there are none.
     pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, Problem> {
         let mut writer = Writer::new(state)?;
         for step in &self.steps {

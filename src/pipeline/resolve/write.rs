@@ -20,7 +20,7 @@ pub(super) struct Writer<'a> {
     revision: Revision,
     /// Every key put so far, also if deleted since.
     written: BTreeMap<Bytes, Written>,
-    /// What was deleted and not put again since.
+    /// The ranges that were deleted and not put again since.
     deleted: RangeSet,
 }
 

@@ -23,7 +23,7 @@ impl From<Problem> for ScopeError {
     }
 }
 
-/// What is wrong with the prefixes of a scope. Each names the option.
+/// The errors in the prefixes of a scope. Each names the option.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error(

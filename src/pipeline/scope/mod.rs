@@ -17,9 +17,9 @@
 //!   names. Prefixes that would lead to that are refused.
 //! - Our own keys ([`reserved`]) are never in scope, on neither side.
 //! - Of several rewrites the one with the longest prefix counts. An excluded key stays excluded
-//!   whatever is included.
-//! - What is known of the primary, be it in memory or in the ledger, is about all of its keys: an
-//!   entry may compare keys that are not in scope.
+//!   even if it is also included.
+//! - The primary state, in memory and in the ledger, covers all of its keys: an entry may compare
+//!   keys that are not in scope.
 
 mod check;
 mod doubts;
@@ -95,7 +95,7 @@ impl Scope {
         }
     }
 
-    /// What it was made of, in one order whatever the order in which it was written.
+    /// The prefixes that it was made of, in a canonical order.
     #[must_use]
     pub fn prefixes(&self) -> &Prefixes {
         &self.prefixes
@@ -133,8 +133,8 @@ impl Scope {
         part.standby.contains(key).then(|| renamed(key, to, from))
     }
 
-    /// What the primary's keys in `range` are on the standby: ranges that hold the names of all
-    /// that are replicated, and no other key. Ascending; they do not overlap.
+    /// Maps the primary's keys in `range` to the standby: ranges that hold the names of all that
+    /// are replicated, and no other key. Ascending; they do not overlap.
     #[must_use]
     pub fn ranges_to_standby(&self, range: &KeyRange) -> Vec<KeyRange> {
         let first = self.parts_up_to(range.start()).saturating_sub(1);
@@ -170,7 +170,7 @@ impl Scope {
         &self.standby
     }
 
-    /// Ranges of the primary's keys with what each is on the standby, where keys have the same
+    /// Ranges of the primary's keys, each with its range on the standby, where keys keep their
     /// order.
     pub fn parts(&self) -> impl Iterator<Item = (&KeyRange, &KeyRange)> {
         let parts = self.parts.iter();
@@ -207,7 +207,7 @@ impl Part {
 }
 
 impl Rewrite {
-    /// What `keys`, which all begin with `from`, become.
+    /// The rewritten range of `keys`, which all begin with `from`.
     fn image(&self, keys: &KeyRange) -> KeyRange {
         let Self { from, to } = self;
         if from == to {
@@ -221,7 +221,7 @@ impl Rewrite {
         };
         match end {
             Some(end) => KeyRange::between(start.clone(), end).unwrap_or_else(|| {
-                // Not reached: what begins alike keeps its order.
+                // Not reached: keys with a common prefix keep their order.
                 KeyRange::single(&start)
             }),
             None => KeyRange::from(start),

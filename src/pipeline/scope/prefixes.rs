@@ -15,7 +15,7 @@ pub struct Prefixes {
     pub include: Vec<Bytes>,
     /// But not those that begin with one of these.
     pub exclude: Vec<Bytes>,
-    /// What is named otherwise on the standby.
+    /// The prefixes that are renamed on the standby.
     pub rewrite: Vec<Rewrite>,
     pub mode: Mode,
 }

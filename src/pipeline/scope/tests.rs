@@ -466,7 +466,7 @@ proptest! {
         match Scope::new(prefixes.clone()) {
             Ok(scope) => {
                 assert_is_the_rule(&prefixes, &scope, &ranges);
-                // What is kept of it makes the same one.
+                // Its stored prefixes make the same scope.
                 let again = Scope::new(scope.prefixes().clone()).unwrap();
                 prop_assert_eq!(again.prefixes(), scope.prefixes());
                 prop_assert_eq!(again.standby_ranges(), scope.standby_ranges());
@@ -476,7 +476,7 @@ proptest! {
     }
 }
 
-/// Enough of what is made at random is good for something.
+/// Enough of the random scopes are valid for the tests to mean something.
 #[test]
 fn many_scopes_are_good_and_rewrite() {
     use proptest::strategy::ValueTree as _;

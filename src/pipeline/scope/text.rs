@@ -1,4 +1,4 @@
-//! Prefixes as text: what is plain stands for itself, `\xHH` for any byte. Pure.
+//! Prefixes as text: plain characters stand for themselves, `\xHH` for any byte. Pure.
 //!
 //! Lists of prefixes are parted at commas and rewrites at the first `=`, so in a prefix these are
 //! `\x2c` and `\x3d`.
@@ -35,7 +35,7 @@ fn hex(digit: u8) -> Result<u8, &'static str> {
     u8::try_from(value).map_err(|_| ESCAPES)
 }
 
-/// The text of a key or prefix, on one line whatever is in it.
+/// The text of a key or prefix, always on one line.
 pub(super) fn show(key: &[u8]) -> String {
     let shown = key.iter().map(|byte| match byte {
         b'\\' => "\\\\".to_owned(),

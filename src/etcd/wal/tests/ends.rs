@@ -1,4 +1,4 @@
-//! How a log ends: torn writes, and what only looks like one.
+//! How a log ends: torn writes, and damage that only looks like one.
 
 use super::build::{Log, all};
 use crate::etcd::wal::{RecordProblem, WalEnd, WalError};

@@ -67,8 +67,8 @@ fn a_later_record_replaces_the_entry_and_all_behind_it() {
     assert_eq!(wal.last(), Some((RaftIndex(2), Term(5))));
 }
 
-/// Every way to write five times, each time from any index that may come next: what stays is what a
-/// list says that is cut and added to.
+/// Every way to write five times, each time from any index that may come next: the surviving
+/// entries match a list that is truncated and appended to.
 #[test]
 fn overwriting_is_what_a_list_does() {
     let mut overwritten = 0;

@@ -1,11 +1,11 @@
-//! What the standby was told of passwords, which it does not tell again.
+//! Remembers the passwords set in the standby, which never reveals them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AuthCall, FirstPassword, NewPassword};
 use crate::pipeline::resolve::{AuthState, DigestKey, Login, Password, User};
 
-/// For each user of the standby whose password this stream set, what it set.
+/// The password that this stream set for each user of the standby, where it set one.
 #[derive(Clone, Debug, Default)]
 pub struct Given(BTreeMap<String, Told>);
 
@@ -15,7 +15,7 @@ struct Told {
     password: Held,
 }
 
-/// What the standby holds for a user.
+/// A user's password in the standby.
 #[derive(Clone, Debug)]
 pub(super) enum Held {
     /// This, which is never [`Password::None`] or an empty one.
@@ -30,7 +30,7 @@ pub(super) enum Held {
 }
 
 impl Given {
-    /// What was given by earlier processes, if they brought the standby to `state`, which holds
+    /// The passwords set by earlier processes, if they brought the standby to `state`, which holds
     /// digests only. The users in `not_carried` have a random password there.
     #[must_use]
     pub fn restored(state: &AuthState, not_carried: &BTreeSet<String>) -> Self {
@@ -103,7 +103,7 @@ impl Given {
         told.is_some_and(|told| told.may_log_in == may_log_in(wanted))
     }
 
-    /// What the user's password is; unsure of a user that nothing is known of.
+    /// The user's password; unsure for an unknown user.
     pub(super) fn held(&self, name: &str) -> &Held {
         self.0
             .get(name)

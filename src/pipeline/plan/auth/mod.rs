@@ -1,9 +1,9 @@
-//! Brings users, roles and permissions of a standby in line with the primary's, by state: what is
-//! wanted and what is there go in, an ordered list of calls comes out. Pure.
+//! Brings users, roles and permissions of a standby in line with the primary's, by state: the
+//! wanted and the actual state go in, an ordered list of calls comes out. Pure.
 //!
 //! ```text
-//! AuthState (the primary's), Given (what the standby was told), Store (what it says it holds)
-//!    --> Plan: calls, in an order that is safe to interrupt anywhere, and what they cannot reach
+//! AuthState (the primary's), Given (the passwords we set), Store (as the standby reports it)
+//!    --> Plan: calls, in an order that is safe to interrupt anywhere, and the shortfall
 //! ```
 //!
 //! One user of the standby is ours: the one that this program logs in as. It is never removed,
@@ -13,8 +13,8 @@
 //! A standby tells neither passwords nor whether a user has one, so both are known only as far as
 //! this stream set them: [`Given`]. A user of whom that is not known is made anew.
 //!
-//! Rights are compared by what they allow: of several permissions of a role for one range the union
-//! counts, as it does in etcd.
+//! Rights are compared by the access that they give: of several permissions of a role for one range
+//! the union counts, as it does in etcd.
 
 mod given;
 mod reconcile;
@@ -79,7 +79,7 @@ pub enum AuthCall {
     },
 }
 
-/// The password of a new user. It cannot be a hash: etcd makes its own of what it is given here.
+/// The password of a new user. It cannot be a hash: etcd hashes the value that it is given here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstPassword {
     /// A long random one that is not kept.

@@ -1,4 +1,4 @@
-//! From what is wanted and what is there to the calls between.
+//! Plans the calls that lead from the actual auth store to the wanted one.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub enum Access {
     Password,
 }
 
-/// What a plan depends on beside the two stores.
+/// The inputs of a plan, apart from the two stores.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms<'a> {
     pub ours: &'a str,
@@ -30,12 +30,12 @@ pub struct Terms<'a> {
 /// The way to the wanted state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What to do, in this order.
+    /// The calls to make, in this order.
     pub calls: Vec<AuthCall>,
     pub shortfall: Shortfall,
 }
 
-/// What a standby cannot be given, each with the reason.
+/// The items that cannot be replicated to a standby, each with the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
     /// Users that cannot log in there with the password that they have on the primary.
@@ -67,7 +67,7 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
     for (name, role) in wanted.roles() {
         draft.role(name, role.permissions());
     }
-    // Step by step for all of them, as what does not depend on each other may be done at once.
+    // Step by step for all of them, as independent calls may run concurrently.
     let users = wanted.users().iter();
     let users = users.filter(|(name, _)| *name != terms.ours);
     let added = users.clone().map(|(name, user)| draft.add_user(name, user));
@@ -133,7 +133,7 @@ impl Draft<'_> {
         }
     }
 
-    /// What etcd refuses as long as it checks requests, the primary did with auth disabled too.
+    /// etcd refuses some changes while auth is enabled; the primary had it disabled for them too.
     fn disable(&mut self) {
         let store = &self.store;
         let root_is_another = store.users.contains_key(ROOT) && !self.stays(ROOT);
@@ -302,8 +302,8 @@ impl Draft<'_> {
             Goal::Short(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
                 shortfall.push((name.to_owned(), why));
-                // The previous password must not work any more; but what an
-                // earlier process could not carry either, it has replaced already.
+                // The previous password must not work any more; but if an earlier process could not
+                // carry this one either, it has replaced it already.
                 (!is_unusable).then_some(NewPassword::Random)
             }
         };
@@ -334,7 +334,7 @@ impl Draft<'_> {
     }
 }
 
-/// What becomes of a password.
+/// The action to take on a password.
 enum Goal {
     Set(NewPassword),
     Unusable,
@@ -351,7 +351,7 @@ const EMPTY: &str = "the password is empty on the primary";
 const LOST: &str = "the standby does not have the password, and this process, which began after it \
                     was set, does not know its hash: change the password on the primary, or resync";
 
-/// Later releases refuse what older ones stored.
+/// Later releases refuse some permissions that older ones stored.
 fn is_grantable(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)

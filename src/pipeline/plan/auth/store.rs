@@ -1,4 +1,4 @@
-//! What a standby says of its users and roles, and how a call changes that.
+//! A standby's users and roles as it reports them, and how a call changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Does what the standby does at a call that it accepts.
+    /// Applies a call as the standby does when it accepts it.
     ///
     /// # Source
     /// etcd `server/auth/store.go`.
@@ -82,7 +82,7 @@ impl Store {
 }
 
 /// Only the first permission of a key is replaced; where the new one stands among others of its key
-/// does not matter, as what may be replaced next is not left to that.
+/// does not matter, as no later replacement relies on that order.
 fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     let first = permissions.partition_point(|old| old.key < new.key);
     if let Some(old) = permissions.get_mut(first)
@@ -95,8 +95,8 @@ fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     permissions.insert(after, new.clone());
 }
 
-/// What a role allows: for each key and range end one permission, the union of all for that range.
-/// Those of an undefined kind allow nothing and are left out.
+/// The rights of a role: for each key and range end one permission, the union of all for that
+/// range. Those of an undefined kind allow nothing and are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions(BTreeMap<(Bytes, Bytes), i32>);
 

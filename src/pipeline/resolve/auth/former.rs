@@ -1,8 +1,8 @@
 //! Users of whom members of 3.5 may still see an older record.
 //!
 //! From 3.5.3 on they look a requester's record up in a buffer of recent writes first, and the
-//! lookup goes one place too far: after the last record of the buffer lies what an earlier batch
-//! left there. So a member may see the record of a user that was deleted, or one from before a
+//! lookup goes one place too far: after the last record of the buffer lie the leftovers of an
+//! earlier batch. So a member may see the record of a user that was deleted, or one from before a
 //! change if users that come first in order were written after it. Whether it does depends on how
 //! its writes fell into batches, which the log does not tell. Of the record only role root matters:
 //! all other rights are kept elsewhere.
@@ -17,7 +17,7 @@ use std::ops::Bound;
 
 use super::state::{AuthState, User};
 
-/// What may be left in the buffers of the primary's members.
+/// The user records that may be left in the buffers of the primary's members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::pipeline::resolve) struct FormerRecords {
     kept: FormerParts,
@@ -27,7 +27,7 @@ pub(in crate::pipeline::resolve) struct FormerRecords {
     changes: u64,
 }
 
-/// What is kept of it over a restart; who reads it takes the last user for just written.
+/// The part that is kept over a restart; on loading, the last user counts as just written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormerParts {
     /// Users who got or lost role root.

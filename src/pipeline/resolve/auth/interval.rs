@@ -14,7 +14,7 @@ pub(super) struct Interval {
 }
 
 impl Interval {
-    /// What `key` and `range_end` of a permission or of a request stand for.
+    /// The interval that `key` and `range_end` of a permission or of a request stand for.
     pub(super) fn of(key: &Bytes, range_end: &Bytes) -> Self {
         let end = match range_end.as_ref() {
             [] => [&key[..], &[0]].concat().into(),

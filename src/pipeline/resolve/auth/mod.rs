@@ -1,4 +1,4 @@
-//! Users, roles and what they may do, as the primary's auth store holds and judges them.
+//! Users, roles and their permissions, as the primary's auth store holds and judges them.
 
 mod change;
 mod former;

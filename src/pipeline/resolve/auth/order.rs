@@ -1,4 +1,4 @@
-//! The order of a role's permissions, which decides what a later grant replaces.
+//! The order of a role's permissions, which decides which one a later grant replaces.
 //!
 //! The primary appends and then sorts by key with Go's unstable sort. For permissions of one key
 //! the outcome depends on the Go release that etcd was built with. Up to twelve there are two
@@ -68,7 +68,7 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
         .collect()
 }
 
-/// What Go before 1.19 does to a short list before it inserts.
+/// The pass that Go before 1.19 makes over a short list before its insertion sort.
 fn shell_pass(permissions: &mut [Permission]) {
     for i in SHELL_GAP..permissions.len() {
         if permissions[i].key < permissions[i - SHELL_GAP].key {

@@ -1,4 +1,4 @@
-//! Whether a request may do what it asks for.
+//! Whether a request is permitted.
 
 use bytes::Bytes;
 
@@ -40,7 +40,7 @@ pub(in crate::pipeline::resolve) struct Access<'a> {
     pub(in crate::pipeline::resolve) auth: &'a AuthState,
     pub(in crate::pipeline::resolve) rules: &'a Rules,
     pub(in crate::pipeline::resolve) header: &'a Header,
-    /// What the requester's record says about role root, if a member sees another than `auth` has.
+    /// Whether the requester has role root, if a member sees another record than `auth` has.
     pub(in crate::pipeline::resolve) root: Option<bool>,
 }
 

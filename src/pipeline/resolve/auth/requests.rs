@@ -1,4 +1,4 @@
-//! What requests that change the auth store do. Whether they may is decided before.
+//! The effects of requests that change the auth store. Permission is checked before.
 //!
 //! # Source
 //! etcd `auth/store.go`, 3.4 to 3.7.
@@ -290,7 +290,7 @@ fn revoke_permission(
     Ok(set_role(auth, &request.role, Some(role)))
 }
 
-/// What bcrypt takes; newer builds refuse more, older ones cut it off.
+/// The longest input of bcrypt; newer builds refuse more, older ones cut it off.
 const HASHED_BYTES_MAX: usize = 72;
 
 const NO_USER: &str = "user name not found";

@@ -1,4 +1,4 @@
-//! What the auth store holds.
+//! The contents of the auth store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +95,7 @@ pub enum Login {
     Unspecified,
 }
 
-/// What is known of a user's password.
+/// A user's password, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Password {
     None,
@@ -108,8 +108,8 @@ pub enum Password {
 }
 
 impl Password {
-    /// What may be kept of it where others can read, none if there is no password. `mark` stands
-    /// for one in the clear, of which any digest could be tried out.
+    /// A digest that is safe to store where others can read it, none if there is no password.
+    /// `mark` stands for one in the clear, of which any digest could be tried out.
     #[must_use]
     pub fn to_digest(&self, mark: &str, key: &DigestKey) -> Option<[u8; 16]> {
         match self {

@@ -21,7 +21,7 @@ fn search(tree: &Tree, wanted: &Interval, is_point: bool) -> bool {
     }
 }
 
-/// Permissions, a request, and what etcd's tree says up to 3.6 and from 3.7 on.
+/// Permissions, a request, and the answers of etcd's tree up to 3.6 and from 3.7 on.
 type Answered = (
     &'static [(&'static str, &'static str)],
     (&'static str, &'static str),

@@ -72,7 +72,7 @@ impl Tree {
         false
     }
 
-    /// True if what the search for a range meets holds all of it without a gap.
+    /// True if the intervals that a search for the range meets cover all of it without a gap.
     pub(super) fn contains(&self, wanted: &Interval) -> bool {
         let mut met = Vec::new();
         self.visit(self.root, wanted, &mut met);

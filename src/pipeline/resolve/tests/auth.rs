@@ -435,7 +435,7 @@ fn keys_must_lie_in_the_ranges_of_the_user() {
     f.nothing(Op::DeleteRange(delete("k5", "m")), "no key changes");
     f.denied(Op::DeleteRange(delete("k5", "n")));
     f.denied(Op::DeleteRange(delete("k", ALL)));
-    // What is read back must be readable; what is kept need not.
+    // A key that is read back must be readable; one whose value is only kept need not be.
     f.changes(Op::Put(put("w", "")));
     let prev_kv = true;
     f.denied(Op::Put(PutRequest {
@@ -820,7 +820,7 @@ fn a_deleted_admin_may_still_be_seen() {
             f.nothing(add_role("x"), "user name not found");
             f.denied(Op::Put(put("x", "")));
         }
-        // Whoever has no role root anyway is not looked up for it.
+        // A user who has no role root anyway is not looked up for it.
         f.header.auth_revision -= 1;
         f.nothing(Op::Put(put("x", "")), "auth revision is old");
     }
@@ -835,7 +835,7 @@ fn a_former_record_needs_others_written_around_the_change() {
     f.auth_changes(add_user("b", ""));
     f.login("u");
     assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
-    // What u may do by other roles does not depend on the record.
+    // The rights that u has through other roles do not depend on the record.
     f.changes(Op::Put(put("k1", "")));
 
     // Two batches without a user, and nothing is left.

@@ -13,7 +13,7 @@ fn alphabet() -> Vec<Op> {
     let always = |ops| Op::Txn(txn(vec![], ops, vec![]));
     let a_exists = || vec![compare(1, 0, "a", TargetUnion::Version(0))];
     vec![
-        // every put, with each lease or none, and keeping what there is
+        // every put, with each lease or none, and keeping the current value or lease
         Op::Put(put("a", "1")),
         Op::Put(put_leased("a", "2", 1)),
         Op::Put(put_leased("a", "2", 2)),
@@ -45,7 +45,7 @@ fn alphabet() -> Vec<Op> {
             vec![op(delete("a", ALL)), op(put_leased("b", "3", 1))],
             vec![op(put("a", "4")), op(put("b", "4"))],
         )),
-        // the second put keeps what the first or an earlier entry wrote
+        // the second put keeps the write of the first, or of an earlier entry
         always(vec![
             op(delete("b", ALL)),
             op(put("b", "5")),

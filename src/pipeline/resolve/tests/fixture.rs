@@ -1,4 +1,4 @@
-//! A small state to try single entries on, and short names for what comes out.
+//! A small state to try single entries on, and short names for the results.
 
 use super::*;
 use crate::etcd::ids::LeaseId;

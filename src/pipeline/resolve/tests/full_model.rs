@@ -11,7 +11,7 @@ use super::*;
 /// Minor and patch release.
 pub(super) type Release = (u32, u32);
 
-/// Whether a member checks permissions, stops what takes space, stops everything.
+/// Whether a member checks permissions, stops requests that take space, stops everything.
 pub(super) type Gates = (bool, bool, bool);
 
 #[derive(Clone, Debug, PartialEq)]

@@ -14,7 +14,7 @@ pub(super) struct Trio {
     standby: Standby,
 }
 
-/// What a standby holds that got nothing but net changes.
+/// The contents of a standby that received only net changes.
 #[derive(Clone, Default)]
 pub(super) struct Standby {
     /// Value and lease by key.
@@ -143,7 +143,7 @@ pub(super) fn resolve(
     }
 }
 
-/// Asserts what holds for every outcome.
+/// Asserts the invariants of every outcome.
 pub(super) fn assert_well_formed(resolved: &Resolved, before: &Model, after: &Model) {
     for range in resolved.change.deletes.iter() {
         assert_eq!(resolved.change.puts_in(range).count(), 0);
@@ -178,7 +178,7 @@ impl Standby {
     }
 }
 
-/// Asserts that a resolver and a standby hold what the model holds.
+/// Asserts that a resolver and a standby match the model.
 pub(super) fn assert_equal(state: &PrimaryState, standby: &Standby, model: &Model) {
     let digest_key = state.digest_key();
     let stated = state.keys().map(|(key, meta)| (key.to_vec(), *meta));

@@ -203,7 +203,7 @@ fn a_txn_is_refused_as_a_whole() {
         always(vec![good(), op(put_value_kept("g", 0))]),
         "key not found",
     );
-    // What does not run is not judged.
+    // A branch that does not run is not checked.
     let changes = f.changes(Op::Txn(txn(
         vec![],
         vec![good()],
@@ -454,7 +454,7 @@ fn order_needs_values_and_asks_for_all_it_needs() {
     let before = f.state.position();
     let asked = f.try_with(ask.clone(), &Values::default());
     assert_eq!(asked, needs(&["a", "b", "c"]));
-    // What was given is asked for again together with what is missing.
+    // Keys that were provided are asked for again, together with the missing ones.
     let some = values(&[("a", Some("1")), ("c", Some("3"))]);
     assert_eq!(f.try_with(ask.clone(), &some), needs(&["a", "b", "c"]));
     assert_eq!(f.state.position(), before);

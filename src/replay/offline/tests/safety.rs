@@ -1,4 +1,4 @@
-//! Whatever a cluster committed is in the log that is chosen, whichever members are lost.
+//! Every entry that a cluster committed is in the log that is chosen, whichever members are lost.
 
 use std::collections::{BTreeSet, HashSet};
 
