@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! Transport -> Learner -> CommittedEntry -> Resolver -> Update -> Planner -> Batch
-//!           -> Replica::commit -> Writer -> Standby
+//!           -> Replica::commit -> StreamWriter -> Standby
 //! ```
 //!
 //! An [`Update`](pipeline::plan::Update) is the seam: a position of the primary, and the
@@ -19,14 +19,14 @@
 //! # The way of a snapshot
 //!
 //! ```text
-//! Transport -> Database -> Contents -> Diff -> Update -> Batch -> Replica::commit -> Writer
-//!           -> Standby
+//! Transport -> Database -> Contents -> Diff -> Update -> Batch -> Replica::commit
+//!           -> StreamWriter -> Standby
 //! ```
 //!
 //! # The way of a promotion
 //!
 //! ```text
-//! look -> promote -> drain -> Replica::fence -> Promoting -> open -> Report
+//! look -> promote -> drain -> Replica::fence -> Promoting -> open -> PromotionReport
 //! ```
 //!
 //! `switch` freezes the primary where `promote` drains it. Each step is a phase of the one

@@ -5,7 +5,7 @@ use std::time::Instant;
 use itertools::Itertools as _;
 
 use super::primary::PATIENCE;
-use super::{Attaching, Known};
+use super::{Attaching, Preflight};
 use crate::etcd::ids::{MemberId, as_text};
 use crate::exit::{Exit, Fatal};
 use crate::peer::join::{self, Lookup};
@@ -31,7 +31,7 @@ impl Attaching {
     ///
     /// # Errors
     /// If the primary refuses, or does not say whether it did.
-    pub async fn add(&self, known: &Known) -> Result<Added, Fatal> {
+    pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
         let (Some(primary), Some(open)) = (&known.primary, &known.open) else {
             return Err(Fatal::new(Exit::Failed, "the primary cannot be changed"));
         };
@@ -70,7 +70,7 @@ impl Attaching {
     }
 
     /// Removes it again.
-    pub async fn take_back(&self, known: &Known, added: &Added) -> Result<(), Fatal> {
+    pub async fn take_back(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
         let Some(open) = &known.open else {
             return Ok(());
         };

@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::judge;
-use super::primary::{PATIENCE, Primary, Voter};
-use super::report::Report;
+use super::primary::{PATIENCE, SurveyedPrimary, Voter};
+use super::report::Checklist;
 use crate::config::Peers;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::counted;
@@ -81,8 +81,8 @@ impl Door {
 /// ourselves.
 pub(super) async fn check(
     peers: &Peers,
-    primary: &Primary,
-    report: &mut Report<'_>,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
 ) -> Option<Door> {
     check_url(peers, primary, report).await?;
     if let Some(tls) = &peers.tls
@@ -119,7 +119,11 @@ pub(super) async fn check(
 }
 
 /// Whether members can make sense of our URLs.
-async fn check_url(peers: &Peers, primary: &Primary, report: &mut Report<'_>) -> Option<()> {
+async fn check_url(
+    peers: &Peers,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
+) -> Option<()> {
     let url = &peers.advertise;
     if let Some(why) = judge::malformed(url) {
         report.error(
@@ -175,7 +179,7 @@ async fn check_ourselves(
     door: &Door,
     knock: &Knock<'_>,
     address: SocketAddr,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) -> Option<bool> {
     let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
     let visited = knock.visit(us).await;
@@ -216,9 +220,9 @@ async fn check_ourselves(
 async fn knock_all(
     door: &Door,
     knock: &Knock<'_>,
-    primary: &Primary,
+    primary: &SurveyedPrimary,
     is_us: bool,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) {
     let mut reached = 0;
     for voter in &primary.voters {

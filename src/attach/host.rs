@@ -4,14 +4,14 @@ use std::fs::File;
 use std::path::Path;
 
 use super::primary::size;
-use super::report::Report;
+use super::report::Checklist;
 use crate::config::Config;
 
 /// A snapshot must leave so much free.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// Whether a snapshot of the primary fits. `used_bytes`: the used size of its database, if known.
-pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Report<'_>) {
+pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Checklist<'_>) {
     let folder = &config.data_dir;
     let shown = folder.display();
     // Created here, it might belong to another user than the process has.

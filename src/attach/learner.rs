@@ -1,7 +1,7 @@
 //! Checks the primary's learners: is there a place for ours, or is the existing one of use? Pure.
 
-use super::primary::Primary;
-use super::report::Report;
+use super::primary::SurveyedPrimary;
+use super::report::Checklist;
 use crate::config::Config;
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::RaftIndex;
@@ -9,7 +9,12 @@ use crate::etcd::member::Member;
 
 /// `urls`: those of all replicas. An existing learner is never changed here: on many releases that
 /// takes its removal, which ends the running process.
-pub(super) fn check(config: &Config, primary: &Primary, urls: &[String], report: &mut Report<'_>) {
+pub(super) fn check(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    urls: &[String],
+    report: &mut Checklist<'_>,
+) {
     let mut learners = primary.members.iter().filter(|member| member.is_learner);
     let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
     let Some(learner) = ours(primary).or(of_replica) else {
@@ -36,9 +41,9 @@ pub(super) fn check(config: &Config, primary: &Primary, urls: &[String], report:
 /// index, read after the members were asked, so that a running process is ahead of their figure.
 pub(super) fn check_acknowledged(
     config: &Config,
-    primary: &Primary,
+    primary: &SurveyedPrimary,
     held: RaftIndex,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) {
     let Some(learner) = ours(primary) else {
         return;
@@ -68,13 +73,13 @@ pub(super) fn check_acknowledged(
     }
 }
 
-fn ours(primary: &Primary) -> Option<&Member> {
+fn ours(primary: &SurveyedPrimary) -> Option<&Member> {
     let mut members = primary.members.iter();
     members.find(|member| Some(member.id) == primary.us)
 }
 
 /// How etcdctl reaches the primary.
-fn reached(config: &Config, primary: &Primary) -> Reached {
+fn reached(config: &Config, primary: &SurveyedPrimary) -> Reached {
     let urls = primary
         .members
         .iter()
@@ -88,7 +93,7 @@ fn reached(config: &Config, primary: &Primary) -> Reached {
     }
 }
 
-fn check_place(config: &Config, primary: &Primary, report: &mut Report<'_>) {
+fn check_place(config: &Config, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
     let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
     let places = usize::try_from(primary.least("max-learners", 1)).unwrap_or(usize::MAX);
     let Some(other) = learners.last().filter(|_| learners.len() >= places) else {

@@ -25,12 +25,12 @@ mod watch;
 use crate::config::{Config, Peers};
 use crate::etcd::ids::{ClusterId, MemberId};
 use door::Door;
-use primary::{Open, Primary};
-use report::Report;
+use primary::{Open, SurveyedPrimary};
+use report::Checklist;
 
 pub use add::Added;
 pub use detach::{Detaching, Leftover};
-pub use report::{Check, Outcome};
+pub use report::{Check, CheckOutcome};
 pub use watch::look as look_for_watch;
 
 #[derive(Clone, Debug)]
@@ -42,24 +42,24 @@ pub struct Attaching {
     pub replicas: Vec<String>,
 }
 
-pub struct Known {
+pub struct Preflight {
     pub checks: Vec<Check>,
-    primary: Option<Primary>,
+    primary: Option<SurveyedPrimary>,
     open: Option<Open>,
     door: Option<Door>,
 }
 
 impl Attaching {
     /// Looks at everything that could be in the way; `show` hears each check.
-    pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Known {
-        let (config, mut report) = (&self.config, Report::new(show));
+    pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
+        let (config, mut report) = (&self.config, Checklist::new(show));
         for url in &self.replicas {
             if let Some(why) = judge::malformed(url) {
                 let found = format!("--replica-peer-urls {url}: {why}");
                 report.error("our URL", found, None);
             }
         }
-        let primary = Box::pin(Primary::meet(config, &self.peers, &mut report)).await;
+        let primary = Box::pin(SurveyedPrimary::meet(config, &self.peers, &mut report)).await;
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
             learner::check(config, primary, &self.urls(), &mut report);
@@ -81,7 +81,7 @@ impl Attaching {
                 open.check_log(primary, &mut report).await;
             }
         }
-        Known {
+        Preflight {
             checks: report.into_checks(),
             primary,
             open,
@@ -90,12 +90,12 @@ impl Attaching {
     }
 }
 
-impl Known {
+impl Preflight {
     /// True if nothing is in the way.
     #[must_use]
     pub fn is_good(&self) -> bool {
         let mut checks = self.checks.iter();
-        checks.all(|check| check.outcome != Outcome::Error)
+        checks.all(|check| check.outcome != CheckOutcome::Error)
     }
 
     #[must_use]

@@ -9,14 +9,14 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use itertools::Itertools as _;
 
 use super::judge;
-use super::report::Report;
+use super::report::Checklist;
 use crate::client::{Cluster, Members, Role};
 use crate::config::{Client, Config, Peers};
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::etcd::plural::counted;
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::etcd::version::Version;
 use crate::peer::flags::Flags;
 use crate::peer::join::{self, Lookup};
@@ -33,7 +33,7 @@ const MEASURED: Duration = Duration::from_secs(2);
 
 /// The primary, as its members know it.
 #[derive(Debug)]
-pub(super) struct Primary {
+pub(super) struct SurveyedPrimary {
     pub(super) cluster: ClusterId,
     pub(super) members: Vec<Member>,
     /// The learner that has our URL already.
@@ -53,12 +53,12 @@ pub(super) struct Voter {
     pub(super) flags: Flags,
 }
 
-impl Primary {
+impl SurveyedPrimary {
     /// Asks the members; none if they cannot be asked, or are not one cluster.
     pub(super) async fn meet(
         config: &Config,
         peers: &Peers,
-        report: &mut Report<'_>,
+        report: &mut Checklist<'_>,
     ) -> Option<Self> {
         let asking = join::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
         let (cluster, members, us) = match Box::pin(asking).await {
@@ -92,7 +92,7 @@ impl Primary {
         self.voters.iter().map(|voter| voter.release).min()
     }
 
-    fn check_members(&self, silent: &[String], report: &mut Report<'_>) {
+    fn check_members(&self, silent: &[String], report: &mut Checklist<'_>) {
         let (cluster, count) = (self.cluster, self.voters.len());
         if silent.is_empty() {
             let voters = counted(count, "voter");
@@ -112,7 +112,7 @@ impl Primary {
         }
     }
 
-    fn check_releases(&self, report: &mut Report<'_>) {
+    fn check_releases(&self, report: &mut Checklist<'_>) {
         let releases: BTreeSet<Version> = self.voters.iter().map(|voter| voter.release).collect();
         let names = format!("etcd {}", releases.iter().join(", "));
         let unknown = releases
@@ -133,7 +133,7 @@ impl Primary {
         }
     }
 
-    fn check_clocks(&self, report: &mut Report<'_>) {
+    fn check_clocks(&self, report: &mut Checklist<'_>) {
         let worst = self.voters.iter().max_by_key(|voter| voter.clock_is_off);
         let Some((worst, off)) = worst.and_then(|voter| Some((voter, voter.clock_is_off?))) else {
             return;
@@ -220,8 +220,8 @@ impl Open {
     /// Connects as the client that is to add the learner; none if that is not possible.
     pub(super) async fn to(
         config: &Config,
-        primary: &Primary,
-        report: &mut Report<'_>,
+        primary: &SurveyedPrimary,
+        report: &mut Checklist<'_>,
     ) -> Option<Self> {
         let client = client(config, primary, report)?;
         let members = Members::new(client.endpoints.clone(), &client.session);
@@ -268,7 +268,7 @@ impl Open {
         Some(open)
     }
 
-    async fn check_alarms(&self, report: &mut Report<'_>) {
+    async fn check_alarms(&self, report: &mut Checklist<'_>) {
         let frozen = self.cluster.half_frozen_by().await.unwrap_or_default();
         match self.cluster.alarms().await {
             Ok(_) if !frozen.is_empty() => {
@@ -288,7 +288,7 @@ impl Open {
     }
 
     /// How long its log waits for a process that is away.
-    pub(super) async fn check_log(&self, primary: &Primary, report: &mut Report<'_>) {
+    pub(super) async fn check_log(&self, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
         tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
         let Ok(index) = self.cluster.index().await else {
             return report.warning("log", "the primary stopped answering", None);
@@ -320,7 +320,11 @@ impl Open {
 }
 
 /// Who asks the primary: as the options say it, or at the URLs that its members name.
-fn client(config: &Config, primary: &Primary, report: &mut Report<'_>) -> Option<Client> {
+fn client(
+    config: &Config,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
+) -> Option<Client> {
     if let Some(client) = &config.primary {
         return Some(client.clone());
     }
@@ -355,7 +359,7 @@ fn client(config: &Config, primary: &Primary, report: &mut Report<'_>) -> Option
         reached,
         user: "nobody".to_owned(),
         access: Access::NoPassword,
-        session: Session::new(None),
+        session: AuthSession::new(None),
         timeout: PATIENCE,
     })
 }

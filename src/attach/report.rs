@@ -2,7 +2,7 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum CheckOutcome {
     Ok,
     /// It works, and is risky.
     Warning,
@@ -13,18 +13,18 @@ pub enum Outcome {
 pub struct Check {
     /// In a word or two.
     pub what: &'static str,
-    pub outcome: Outcome,
+    pub outcome: CheckOutcome,
     pub found: String,
     /// None where there is nothing to do, or `found` says it.
     pub remedy: Option<String>,
 }
 
-pub(super) struct Report<'a> {
+pub(super) struct Checklist<'a> {
     checks: Vec<Check>,
     show: &'a mut dyn FnMut(&Check),
 }
 
-impl<'a> Report<'a> {
+impl<'a> Checklist<'a> {
     /// An empty one; `show` hears each check at once.
     pub(super) fn new(show: &'a mut dyn FnMut(&Check)) -> Self {
         let checks = Vec::new();
@@ -32,7 +32,7 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn ok(&mut self, what: &'static str, found: impl ToString) {
-        self.note(what, Outcome::Ok, found, None);
+        self.note(what, CheckOutcome::Ok, found, None);
     }
 
     pub(super) fn warning(
@@ -41,7 +41,7 @@ impl<'a> Report<'a> {
         found: impl ToString,
         remedy: Option<String>,
     ) {
-        self.note(what, Outcome::Warning, found, remedy);
+        self.note(what, CheckOutcome::Warning, found, remedy);
     }
 
     pub(super) fn error(
@@ -50,13 +50,13 @@ impl<'a> Report<'a> {
         found: impl ToString,
         remedy: Option<String>,
     ) {
-        self.note(what, Outcome::Error, found, remedy);
+        self.note(what, CheckOutcome::Error, found, remedy);
     }
 
     fn note(
         &mut self,
         what: &'static str,
-        outcome: Outcome,
+        outcome: CheckOutcome,
         found: impl ToString,
         remedy: Option<String>,
     ) {
@@ -72,7 +72,7 @@ impl<'a> Report<'a> {
 
     pub(super) fn has_errors(&self) -> bool {
         let mut checks = self.checks.iter();
-        checks.any(|check| check.outcome == Outcome::Error)
+        checks.any(|check| check.outcome == CheckOutcome::Error)
     }
 
     pub(super) fn into_checks(self) -> Vec<Check> {

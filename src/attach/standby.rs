@@ -5,14 +5,14 @@ mod limits;
 
 use etcd_client::AlarmType;
 
-use self::limits::Limits;
+use self::limits::RequestLimits;
 use super::judge::{self, Fit};
-use super::primary::{PATIENCE, Primary, alarm_list, size};
-use super::report::Report;
+use super::primary::{PATIENCE, SurveyedPrimary, alarm_list, size};
+use super::report::Checklist;
 use crate::client::{Members, Role};
 use crate::config::Config;
 use crate::etcd::ids::{ClusterId, RaftIndex};
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, Revisions, first_contact};
@@ -23,9 +23,9 @@ const TXN_OPS: usize = 128;
 
 pub(super) async fn check(
     config: &Config,
-    primary: &Primary,
+    primary: &SurveyedPrimary,
     used_bytes: Option<u64>,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) {
     for doubt in config.replica.scope.prefixes().doubts() {
         report.warning("scope", doubt, None);
@@ -102,7 +102,7 @@ async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> 
 }
 
 /// Whether all URLs that answer are of one cluster.
-async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Report<'_>) -> bool {
+async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
     let client = &config.standby;
     let members = Members::new(client.endpoints.clone(), &client.session);
     let clusters = members.clusters(PATIENCE).await;
@@ -131,7 +131,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Report
 }
 
 /// Whether clients can be moved to it without noticing.
-fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
+fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
     if !is_whole || config.replica.revisions != Revisions::Same {
         return report.ok(
@@ -166,9 +166,9 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Report<'_>) {
 async fn check_limits(
     config: &Config,
     contact: &Contact,
-    primary: &Primary,
+    primary: &SurveyedPrimary,
     used_bytes: Option<u64>,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) -> Result<(), Fatal> {
     let cluster = Box::pin(config.standby.connect(Role::STANDBY)).await?;
     let alarms = cluster.alarms().await?;
@@ -203,7 +203,7 @@ async fn check_limits(
     Ok(())
 }
 
-fn check_known(side: &str, silent: &[String], report: &mut Report<'_>) -> bool {
+fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) -> bool {
     if !silent.is_empty() {
         let names = silent.join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
@@ -213,7 +213,11 @@ fn check_known(side: &str, silent: &[String], report: &mut Report<'_>) -> bool {
     silent.is_empty()
 }
 
-fn check_room(standby: &[Limits], used_bytes: Option<u64>, report: &mut Report<'_>) -> bool {
+fn check_room(
+    standby: &[RequestLimits],
+    used_bytes: Option<u64>,
+    report: &mut Checklist<'_>,
+) -> bool {
     let least = standby.iter().min_by_key(|member| member.quota_bytes);
     let (Some(least), Some(used)) = (least, used_bytes) else {
         return true;
@@ -235,13 +239,13 @@ fn check_room(standby: &[Limits], used_bytes: Option<u64>, report: &mut Report<'
 
 async fn check_requests(
     config: &Config,
-    primary: &Primary,
-    standby: &[Limits],
-    report: &mut Report<'_>,
+    primary: &SurveyedPrimary,
+    standby: &[RequestLimits],
+    report: &mut Checklist<'_>,
 ) -> bool {
     let client = config.primary.as_ref();
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
-    let session = client.map_or_else(|| Session::new(None), |client| client.session.clone());
+    let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
     let (theirs, silent) = Box::pin(limits::of(&primary.members, endpoints, &session)).await;
     let is_known = check_known("primary", &silent, report);
     let longest = theirs.iter().map(|member| member.request_bytes).max();

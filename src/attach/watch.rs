@@ -1,7 +1,7 @@
 //! Checks a primary that is to be watched, and recognises one that must be. Changes nothing. IO.
 
-use super::primary::Primary;
-use super::report::{Check, Report};
+use super::primary::SurveyedPrimary;
+use super::report::{Check, Checklist};
 use super::{host, standby};
 use crate::client::Cluster;
 use crate::config::{Client, Config};
@@ -13,15 +13,15 @@ use crate::watch::{self, NOT_ROOT};
 
 /// All checks for a watch; `show` hears each at once.
 pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
-    let mut report = Report::new(show);
+    let mut report = Checklist::new(show);
     if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
         report.error("primary", fatal, None);
     }
     report.into_checks()
 }
 
-async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Result<(), Fatal> {
-    let watched = watch::Primary::meet(client, &config.replica.scope).await?;
+async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> Result<(), Fatal> {
+    let watched = watch::WatchedPrimary::meet(client, &config.replica.scope).await?;
     crate::switchover::must_be_one(client, None).await?;
     let (cluster, revision) = (&watched.cluster, watched.try_watch().await?);
     report.ok(
@@ -73,7 +73,7 @@ async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Res
         .unwrap_or_default();
     check_learners(config, &members, report);
     host::check(config, used_bytes, report);
-    let primary = Primary {
+    let primary = SurveyedPrimary {
         cluster: watched.id,
         members,
         us: None,
@@ -83,7 +83,7 @@ async fn check(config: &Config, client: &Client, report: &mut Report<'_>) -> Res
     Ok(())
 }
 
-fn check_learners(config: &Config, members: &[Member], report: &mut Report<'_>) {
+fn check_learners(config: &Config, members: &[Member], report: &mut Checklist<'_>) {
     for learner in members
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty())
@@ -109,7 +109,7 @@ fn check_learners(config: &Config, members: &[Member], report: &mut Report<'_>) 
 pub(super) async fn check_distribution(
     cluster: &Cluster,
     members: &[Member],
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) {
     let is_named_so = |member: &Member| {
         let suffix = member

@@ -5,9 +5,13 @@ use std::io::{self, Write};
 use super::ask::is_confirmed;
 use super::report::{print_json, say};
 use super::text::Screen;
-use crate::attach::{Added, Attaching, Check, Detaching, Known, Leftover, Outcome, look_for_watch};
+use crate::attach::{
+    Added, Attaching, Check, CheckOutcome, Detaching, Leftover, Preflight, look_for_watch,
+};
 use crate::client::aloud;
-use crate::config::{self, Client, Config, PrimaryArgs, RunArgs, Source, TlsArgs, advertised_url};
+use crate::config::{
+    self, Client, Config, PrimaryArgs, RunArgs, SourceConfig, TlsArgs, advertised_url,
+};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 
@@ -80,7 +84,7 @@ struct Attached<'a> {
 
 pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
-    if let Source::Watch(client, _) = &config.source {
+    if let SourceConfig::Watch(client, _) = &config.source {
         return check_watch(&config, client, &args.verb);
     }
     let Some(peers) = config.source.peers().cloned() else {
@@ -137,7 +141,10 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
             added: None,
         })?;
     }
-    if checks.iter().any(|check| check.outcome == Outcome::Error) {
+    if checks
+        .iter()
+        .any(|check| check.outcome == CheckOutcome::Error)
+    {
         return Err(Fatal::new(Exit::Failed, "not ready: see the errors above"));
     }
     if !verb.json {
@@ -149,7 +156,11 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
 }
 
 /// Adds the learner, unless something is in the way or it is not to be.
-async fn change(attaching: &Attaching, known: &Known, verb: &Verb) -> Result<Option<Added>, Fatal> {
+async fn change(
+    attaching: &Attaching,
+    known: &Preflight,
+    verb: &Verb,
+) -> Result<Option<Added>, Fatal> {
     let stop = |why: &str| Err(Fatal::new(Exit::Failed, why));
     if !known.is_good() {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
@@ -185,9 +196,9 @@ async fn change(attaching: &Attaching, known: &Known, verb: &Verb) -> Result<Opt
 /// A row of the table.
 fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
     let word = match check.outcome {
-        Outcome::Ok => screen.good("ok      "),
-        Outcome::Warning => screen.doubtful("warning "),
-        Outcome::Error => screen.bad("error   "),
+        CheckOutcome::Ok => screen.good("ok      "),
+        CheckOutcome::Warning => screen.doubtful("warning "),
+        CheckOutcome::Error => screen.bad("error   "),
     };
     const INDENT: usize = 26;
     let found = screen.wrapped(&check.found, INDENT);

@@ -9,7 +9,7 @@ use crate::client::aloud;
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::check::{Differences, Kind, Options, Report};
+use crate::switchover::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::switchover::members::{self, Verdict};
 use crate::zookeeper::request::Request;
 
@@ -119,7 +119,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
             Verdict::Off(_) | Verdict::Unclear => Exit::Failed,
         });
     }
-    let options = Options {
+    let options = CheckOptions {
         standby: args.standby.check().map_err(usage)?,
         primary,
         stream: args.stream.name,
@@ -131,7 +131,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if let Ok(style) = ProgressStyle::with_template(BAR) {
         bar.set_style(style);
     }
-    let show = |report: &Report| {
+    let show = |report: &CheckReport| {
         bar.set_length(report.expected.max(report.keys));
         bar.set_position(report.keys);
     };
@@ -153,7 +153,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     })
 }
 
-fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print(report: &CheckReport, out: &mut impl Write) -> io::Result<()> {
     let (keys, bytes, seconds) = (
         counted(report.keys, "key"),
         counted(report.bytes, "byte"),
@@ -233,7 +233,7 @@ fn print_all(lines: &[String], out: &mut impl Write) -> io::Result<()> {
     lines.iter().try_for_each(|line| writeln!(out, "{line}"))
 }
 
-fn print_members(report: &members::Report, out: &mut impl Write) -> io::Result<()> {
+fn print_members(report: &members::MembersReport, out: &mut impl Write) -> io::Result<()> {
     for member in &report.members {
         let leader = if member.is_leader { ", leader" } else { "" };
         let auth = match (member.auth_revision, member.users_digest) {

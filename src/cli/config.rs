@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::parse::Sources;
 use super::report;
-use crate::config::{self, Origin, RunArgs, Setting};
+use crate::config::{self, OptionOrigin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -54,10 +54,10 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
             None => format!("# {name}: (not shown)"),
         };
         let source = match source {
-            Origin::Flag => "command line",
-            Origin::Environment { variable } => variable,
-            Origin::File { file, line } => &format!("{file}:{line}"),
-            Origin::Default => "default",
+            OptionOrigin::Flag => "command line",
+            OptionOrigin::Environment { variable } => variable,
+            OptionOrigin::File { file, line } => &format!("{file}:{line}"),
+            OptionOrigin::Default => "default",
         };
         writeln!(out, "{setting:<44} # {source}")?;
     }

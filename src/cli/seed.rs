@@ -12,7 +12,7 @@ use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::seed::{From, Options, Report};
+use crate::switchover::seed::{From, SeedOptions, SeedReport};
 use crate::tls::Target;
 
 /// Options of `seed`.
@@ -74,7 +74,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
             Fatal::new(Exit::Usage, message)
         })?;
     }
-    let options = Options {
+    let options = SeedOptions {
         from,
         source: args.source.source,
         stream: args.stream.name,
@@ -108,14 +108,14 @@ fn member(text: &str) -> Result<(String, String), &'static str> {
 #[derive(serde::Serialize)]
 struct Next<'a> {
     #[serde(flatten)]
-    report: &'a Report,
+    report: &'a SeedReport,
     /// One for each member.
     restore: Vec<String>,
     run: String,
 }
 
 impl<'a> Next<'a> {
-    fn of(report: &'a Report, source: SourceKind, members: &[(String, String)]) -> Self {
+    fn of(report: &'a SeedReport, source: SourceKind, members: &[(String, String)]) -> Self {
         let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
         let list = list.join(",");
         // No other cluster may have it, least of all the primary.
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_member_is_restored_by_a_command_of_its_own() {
-        let report = Report {
+        let report = SeedReport {
             file: "my seed.db".into(),
             bytes: 0,
             stream: "default".to_owned(),

@@ -14,9 +14,9 @@ use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::drill::Place;
+use crate::switchover::drill::DrillSite;
 use crate::switchover::steps::Done;
-use crate::switchover::{self, Clusters, Course, Forecast, Known, Remains};
+use crate::switchover::{self, Assessment, Clusters, Course, Forecast, Remains};
 
 /// What both need to know.
 #[derive(Clone, Debug, clap::Args)]
@@ -110,7 +110,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         remains: Remains::default(),
         force: true,
     };
-    let place = Place {
+    let place = DrillSite {
         programs: args.etcd_dir,
         folder: args.dir,
     };
@@ -246,7 +246,7 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
 /// Reports the missing entries and the effects on clients. Only a switch-over has a `course`.
 async fn forecast(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     course: Option<Course>,
 ) -> Result<Forecast, Fatal> {
     let mut err = io::stderr();

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use etcd_client::StatusResponse;
 use futures_util::future::join_all;
 
-use super::{Cluster, Failure, Options, Role};
+use super::{Cluster, ClusterOptions, Failure, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 
 /// A member's status, read twice in a row because its figures are not taken atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub struct Members(Vec<Cluster>);
 impl Members {
     /// Asks these endpoints.
     #[must_use]
-    pub fn new(endpoints: Vec<String>, session: &Session) -> Self {
+    pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {
         let each = endpoints.into_iter().map(|endpoint| {
-            let options = Options {
+            let options = ClusterOptions {
                 role: Role::PRIMARY,
                 endpoints: vec![endpoint],
                 timeout: PATIENCE,

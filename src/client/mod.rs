@@ -38,7 +38,7 @@ pub use wait::{Wait, aloud};
 pub use watch::{Watch, Watched, record};
 
 use crate::etcd::channel::ChannelTimeouts;
-use crate::etcd::session::{self, Connection, LoginOutcome, Session};
+use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
 use crate::exit::{Exit, Fatal};
 
 /// The largest answer that is read: etcd takes no request above 512 MiB, so no value is larger.
@@ -72,7 +72,7 @@ impl Role {
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ClusterOptions {
     pub role: Role,
     /// Client URLs, used one at a time.
     pub endpoints: Vec<String>,
@@ -86,8 +86,8 @@ pub struct Options {
 
 /// A cluster at its client URLs. Nothing is connected before the first request.
 pub struct Cluster {
-    options: Options,
-    session: Session,
+    options: ClusterOptions,
+    session: AuthSession,
     place: Mutex<Place>,
 }
 
@@ -111,7 +111,7 @@ impl std::fmt::Debug for Cluster {
 impl Cluster {
     /// Logs in for all that share `session`.
     #[must_use]
-    pub fn new(options: Options, session: Session) -> Self {
+    pub fn new(options: ClusterOptions, session: AuthSession) -> Self {
         Self {
             options,
             session,
@@ -122,7 +122,7 @@ impl Cluster {
     /// One member of it alone, which may have no quorum.
     #[must_use]
     pub fn member(&self, endpoint: &str) -> Self {
-        let options = Options {
+        let options = ClusterOptions {
             endpoints: vec![endpoint.to_owned()],
             needs_leader: false,
             ..self.options.clone()
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     #[must_use]
-    pub fn session(&self) -> &Session {
+    pub fn session(&self) -> &AuthSession {
         &self.session
     }
 

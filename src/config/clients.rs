@@ -10,14 +10,14 @@ use super::protection::Protection;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
-use crate::client::{Cluster, Options, Role};
+use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::commands::Reached;
 use crate::etcd::secret::Credentials;
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::exit::Fatal;
 use crate::pipeline::plan::auth::Access;
 use crate::replica::standby::Etcd;
-use crate::tls::{Link, MinVersion, Settings, Tls};
+use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
 /// The standby, as every subcommand that writes to it is told of it.
 #[derive(Clone, Debug, clap::Args)]
@@ -160,7 +160,7 @@ pub struct Client {
     pub user: String,
     /// How that user gets in.
     pub access: Access,
-    pub session: Session,
+    pub session: AuthSession,
     /// How long one request may take.
     pub timeout: Duration,
     /// The same for printed commands.
@@ -172,7 +172,7 @@ impl Client {
     /// connected yet.
     #[must_use]
     pub fn cluster(&self, role: Role, patience: Duration) -> Cluster {
-        let options = Options {
+        let options = ClusterOptions {
             role,
             endpoints: self.endpoints.clone(),
             timeout: self.timeout,
@@ -293,7 +293,7 @@ impl Parts {
             password_file: self.password_file,
         };
         let protected = endpoints.iter().find(|url| url.starts_with("https:"));
-        let tls = self.protection.load(protected, |settings| Settings {
+        let tls = self.protection.load(protected, |settings| TlsSettings {
             server_name: self.server_name,
             ..settings
         })?;
@@ -309,7 +309,7 @@ impl Parts {
             endpoints,
             user,
             access,
-            session: Session::new(credentials).or_password(former).over(tls),
+            session: AuthSession::new(credentials).or_password(former).over(tls),
             timeout: self.timeout,
             reached,
         })

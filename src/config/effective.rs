@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
 use super::spelling::is_set;
 use super::values::Listen;
-use super::{Config, File, Source, Urls};
+use super::{Config, File, SourceConfig, Urls};
 use crate::tls::shown_path;
 
 #[derive(Debug, Serialize)]
@@ -19,12 +19,12 @@ pub struct Setting {
     /// As it could be typed; none for a secret, or a text that may be one.
     pub value: Option<String>,
     #[serde(flatten)]
-    pub source: Origin,
+    pub source: OptionOrigin,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "source", rename_all = "snake_case")]
-pub enum Origin {
+pub enum OptionOrigin {
     Flag,
     Environment { variable: String },
     File { file: String, line: u64 },
@@ -47,18 +47,18 @@ pub fn settings(
             file.place_of(option),
         ) {
             (None, _) if derived.is_none() => return None,
-            (Some(ValueSource::CommandLine), _) => Origin::Flag,
-            (Some(ValueSource::EnvVariable), _) => Origin::Environment {
+            (Some(ValueSource::CommandLine), _) => OptionOrigin::Flag,
+            (Some(ValueSource::EnvVariable), _) => OptionOrigin::Environment {
                 variable: variable.display().to_string(),
             },
-            (_, Some((file, line))) => Origin::File {
+            (_, Some((file, line))) => OptionOrigin::File {
                 file: file.display().to_string(),
                 line,
             },
             (_, None) if is_for_zookeeper(option) && !matches.contains_id("zookeeper_servers") => {
                 return None;
             }
-            (_, None) => Origin::Default,
+            (_, None) => OptionOrigin::Default,
         };
         Some(Setting {
             name: name.to_owned(),
@@ -78,7 +78,7 @@ pub fn settings(
             settings.push(Setting {
                 name: name.to_owned(),
                 value: None,
-                source: Origin::Environment { variable },
+                source: OptionOrigin::Environment { variable },
             });
         }
     }
@@ -96,7 +96,9 @@ fn derived(config: &Config, name: &str) -> Option<String> {
     match name {
         "shared" if scope.is_shared() => Some("true".to_owned()),
         "revisions" if scope.is_shared() => Some("any".to_owned()),
-        "compaction" if matches!(config.source, Source::ZooKeeper(_)) => Some("none".to_owned()),
+        "compaction" if matches!(config.source, SourceConfig::ZooKeeper(_)) => {
+            Some("none".to_owned())
+        }
         "data-dir" => Some(config.data_dir.display().to_string()),
         "standby-endpoints" => Some(config.standby.endpoints.join(",")),
         "standby-user" => Some(config.standby.user.clone()),

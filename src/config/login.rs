@@ -12,21 +12,21 @@ const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Where the password of a user of ours may be.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct PasswordSource {
     pub(super) variable: &'static str,
     /// The option that names a file.
     option: &'static str,
 }
 
-pub(super) const STANDBY_PASSWORD: Place = Place {
+pub(super) const STANDBY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_STANDBY_PASSWORD",
     option: "--standby-password-file",
 };
-pub(super) const PRIMARY_PASSWORD: Place = Place {
+pub(super) const PRIMARY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
     option: "--primary-password-file",
 };
-pub(super) const ZOOKEEPER_PASSWORD: Place = Place {
+pub(super) const ZOOKEEPER_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD",
     option: "--zookeeper-password-file",
 };
@@ -67,7 +67,7 @@ pub(super) fn user(
 /// The password in a file, or else in a variable of the environment.
 pub(super) fn password(
     file: Option<PathBuf>,
-    place: Place,
+    place: PasswordSource,
 ) -> Result<Option<Password>, ConfigError> {
     match file {
         Some(path) => from_file(&path, place.option).map(Some),

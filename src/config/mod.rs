@@ -22,12 +22,12 @@ mod values;
 mod zookeeper;
 
 pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
-pub use effective::{Origin, Setting, settings};
+pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
 pub use file::File;
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
-pub use source::{Source, SourceKind, SourceName, Watching};
+pub use source::{SourceConfig, SourceKind, SourceName, Watching};
 pub use spelling::{check_variables, unknown_variables};
 pub use stream::{StreamArgs, StreamName};
 pub use units::{period, size};
@@ -204,12 +204,12 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 /// The configuration of `run`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    pub source: Source,
+    pub source: SourceConfig,
     pub standby: Client,
     /// The primary at its client URLs, if those are known.
     pub primary: Option<Client>,
     /// How the standby is written.
-    pub replica: replica::Options,
+    pub replica: replica::ReplicaOptions,
     pub data_dir: PathBuf,
     /// In whole seconds.
     pub lock_ttl: Duration,
@@ -307,7 +307,7 @@ impl RunArgs {
         let min_version = self.standby.min_version();
         let standby = self.standby.check()?;
         let process = self.process;
-        let mut replica = replica::Options {
+        let mut replica = replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
             obeys_resync: true,
             ..self.stream.check(&standby)?
@@ -335,15 +335,16 @@ impl RunArgs {
                     process.on_new_history == OnNewHistory::Copy,
                 ),
             ];
-            Source::ZooKeeper(
-                self.zookeeper
-                    .check(&for_etcd, &mut replica.scope, min_version)?,
-            )
+            SourceConfig::ZooKeeper(self.zookeeper.check(
+                &for_etcd,
+                &mut replica.scope,
+                min_version,
+            )?)
         } else if is_watch {
             self.watching
                 .check(primary.clone(), process.capture.is_some())?
         } else {
-            Source::Raft(self.peers.check(min_version)?)
+            SourceConfig::Raft(self.peers.check(min_version)?)
         };
         let status = status.load(None, |settings| settings)?;
         Ok(Config {

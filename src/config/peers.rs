@@ -7,7 +7,7 @@ use super::ConfigError;
 use super::protection::Protection;
 use super::url::{self, Urls};
 use super::values::{Listen, REQUIRED, listed, required, required_list};
-use crate::tls::{Link, MinVersion, Settings, Target, Tls};
+use crate::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
@@ -120,7 +120,7 @@ impl PeerArgs {
         let listens = listen.is_tls.then_some(&listen.url);
         let protected = urls.iter().chain([&advertise]);
         let protected = protected.filter(|url| url.starts_with("https:"));
-        let tls = protection.load(protected.chain(listens).next(), |settings| Settings {
+        let tls = protection.load(protected.chain(listens).next(), |settings| TlsSettings {
             revoked: self.peer_crl_file,
             allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
             allowed_hosts: self

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
-use crate::tls::{Link, MinVersion, Pair, Settings, Tls};
+use crate::tls::{Link, MinVersion, Pair, Tls, TlsSettings};
 
 /// The TLS options common to all links.
 pub(super) struct Protection {
@@ -21,7 +21,7 @@ impl Protection {
     pub(super) fn load(
         self,
         url: Option<&String>,
-        more: impl FnOnce(Settings) -> Settings,
+        more: impl FnOnce(TlsSettings) -> TlsSettings,
     ) -> Result<Option<Tls>, ConfigError> {
         let options = self.link.options();
         let url = match (url, self.given()) {
@@ -53,11 +53,11 @@ impl Protection {
         if is_server && pair.is_none() && !self.skip_verify {
             return Err(ConfigError::TlsNeeds(url.to_owned(), options.cert));
         }
-        let settings = Settings {
+        let settings = TlsSettings {
             pair,
             trusted_ca: self.trusted_ca.filter(|_| !self.skip_verify),
             min_version: self.min_version,
-            ..Settings::new(self.link)
+            ..TlsSettings::new(self.link)
         };
         Ok(Some(Tls::load(more(settings))?))
     }

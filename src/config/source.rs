@@ -56,7 +56,7 @@ impl Watching {
         self,
         primary: Option<Client>,
         captures: bool,
-    ) -> Result<Source, ConfigError> {
+    ) -> Result<SourceConfig, ConfigError> {
         if captures {
             return Err(ConfigError::Value {
                 option: "source",
@@ -64,7 +64,7 @@ impl Watching {
                 why: "it has no raft log for --capture to record",
             });
         }
-        Ok(Source::Watch(
+        Ok(SourceConfig::Watch(
             Box::new(required("primary-endpoints", primary)?),
             self,
         ))
@@ -72,15 +72,15 @@ impl Watching {
 }
 
 #[derive(Clone, Debug)]
-pub enum Source {
+pub enum SourceConfig {
     /// The primary's raft log, received as a learner.
     Raft(Peers),
-    ZooKeeper(zookeeper::Settings),
+    ZooKeeper(zookeeper::ZooKeeperSettings),
     /// The primary's client API.
     Watch(Box<Client>, Watching),
 }
 
-impl Source {
+impl SourceConfig {
     /// The name in options, on the status page and in metrics.
     #[must_use]
     pub fn name(&self) -> &'static str {

@@ -147,14 +147,14 @@ const REVISIONS: &[(&str, Revisions)] = &[("same", Revisions::Same), ("any", Rev
 
 impl StreamArgs {
     /// How `standby` is written.
-    pub fn check(self, standby: &Client) -> Result<replica::Options, ConfigError> {
+    pub fn check(self, standby: &Client) -> Result<replica::ReplicaOptions, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let mode = if self.shared {
             Mode::Shared
         } else {
             Mode::Exclusive
         };
-        Ok(replica::Options {
+        Ok(replica::ReplicaOptions {
             scope: scope(include, exclude, &self.rewrite_prefix, mode)?,
             stream: self.stream.name,
             history: self.history,

@@ -76,7 +76,7 @@ fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
     let plain = with(&[]).unwrap();
     assert_eq!(config.source.peers().unwrap().urls.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
-    let shown = |options: &replica::Options| format!("{options:?}");
+    let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
     assert_eq!(config.receive_bytes_max, plain.receive_bytes_max);
     assert_eq!(config.snapshot_bytes_max, plain.snapshot_bytes_max);

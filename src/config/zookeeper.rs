@@ -14,7 +14,7 @@ use crate::etcd::secret::Credentials;
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
 use crate::tls::{self, Link, MinVersion, Target};
 use crate::zookeeper::client::Ensemble;
-use crate::zookeeper::{Settings, path};
+use crate::zookeeper::{ZooKeeperSettings, path};
 
 const PORT: u16 = 2181;
 /// ZooKeeper's own nodes.
@@ -110,7 +110,7 @@ impl ZooKeeperArgs {
         for_etcd: &[(&'static str, bool)],
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
-    ) -> Result<Settings, ConfigError> {
+    ) -> Result<ZooKeeperSettings, ConfigError> {
         if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
             return Err(ConfigError::NotForZooKeeper(
                 option,
@@ -142,7 +142,7 @@ impl ZooKeeperArgs {
         }
         let ensemble = self.ensemble.check(min_version)?;
         *scope = Arc::new(self.ensemble.scope(&ensemble.chroot)?);
-        Ok(Settings {
+        Ok(ZooKeeperSettings {
             ensemble,
             hold_deletions: self.hold_deletions,
             compare_every: self.fullsync_interval,
@@ -168,7 +168,7 @@ impl EnsembleArgs {
         };
         let protected = protection.given().map(|_| "ZooKeeper".to_owned());
         let (servers, chroot) = servers(&self.zookeeper_servers, protected.is_some())?;
-        let tls = protection.load(protected.as_ref(), |settings| tls::Settings {
+        let tls = protection.load(protected.as_ref(), |settings| tls::TlsSettings {
             server_name: self.zookeeper_server_name.clone(),
             ..settings
         })?;

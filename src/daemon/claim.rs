@@ -10,7 +10,7 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::Rules;
 use crate::replica::standby::Etcd;
 use crate::replica::standby::shared::Copies;
-use crate::replica::{Found, Replica, resync};
+use crate::replica::{Claimable, Replica, resync};
 
 /// How long client URLs may take to name their cluster when a stream begins.
 const FIRST_PATIENCE: Duration = Duration::from_secs(2);
@@ -45,16 +45,17 @@ impl Turn {
         &self,
         primary: ClusterId,
         rules: Rules,
-    ) -> Result<Option<Found<Etcd>>, Fatal> {
+    ) -> Result<Option<Claimable<Etcd>>, Fatal> {
         let options = self.config.replica.clone();
         let show = |what: &str| self.contacting(what);
-        let searching = Found::search(self.standby(), options, (primary, rules), &self.stop, show);
+        let searching =
+            Claimable::search(self.standby(), options, (primary, rules), &self.stop, show);
         let found = Box::pin(searching).await?;
         Ok(found.map(|found| found.held_by(self.holder.clone())))
     }
 
     /// Writes a checkpoint in our name.
-    pub(super) async fn take(&self, found: Found<Etcd>) -> Claimed {
+    pub(super) async fn take(&self, found: Claimable<Etcd>) -> Claimed {
         let (primary, standby) = (found.checkpoint().primary, found.cluster());
         self.board.standby.send_replace(Some(standby));
         let patience = if found.is_first() {

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::ending::until_written;
 pub use self::raft::until_spared;
 use crate::client::Role;
-use crate::config::{Config, Source};
+use crate::config::{Config, SourceConfig};
 use crate::exit::{Exit, Fatal};
 use crate::replica::{Metrics, Proof};
 use crate::status::{self, Board};
@@ -113,12 +113,14 @@ async fn take_turns(process: &Process) -> Result<Exit, Fatal> {
     loop {
         process.board.clear();
         let over = match &process.config.source {
-            Source::Watch(client, options) => {
+            SourceConfig::Watch(client, options) => {
                 let live = |turn| watch::live(turn, (**client).clone(), *options);
                 Box::pin(process.portless_turn(is_first, live)).await
             }
-            Source::Raft(peers) => Box::pin(raft::Learning { process, peers }.turn(is_first)).await,
-            Source::ZooKeeper(settings) => {
+            SourceConfig::Raft(peers) => {
+                Box::pin(raft::Learning { process, peers }.turn(is_first)).await
+            }
+            SourceConfig::ZooKeeper(settings) => {
                 let live = |turn| zookeeper::live(turn, settings.clone());
                 Box::pin(process.portless_turn(is_first, live)).await
             }

@@ -7,15 +7,15 @@ use tokio_util::sync::CancellationToken;
 use super::turn::Turn;
 use crate::config::Config;
 use crate::exit::{Exit, Fatal, Halt};
-use crate::ledger::checkpoint::{Checkpoint, Source};
+use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::scope::Mode;
 use crate::replica::standby::shared::Sample;
 use crate::status::{Phase, SourceView};
-use crate::zookeeper::{self, Settings, View, check};
+use crate::zookeeper::{self, ZooKeeperSettings, ZooKeeperView, check};
 
-pub(super) async fn live(turn: Turn, settings: Settings) -> Result<Exit, Fatal> {
+pub(super) async fn live(turn: Turn, settings: ZooKeeperSettings) -> Result<Exit, Fatal> {
     let claimed = turn.claim(|| async {
         match turn.search(zookeeper::CLUSTER, Rules::newest()).await? {
             Some(found) => turn.take(found).await,
@@ -25,9 +25,10 @@ pub(super) async fn live(turn: Turn, settings: Settings) -> Result<Exit, Fatal> 
     let Some(mut replica) = Box::pin(claimed).await? else {
         return Ok(Exit::Ok);
     };
-    let was_copied = matches!(&replica.checkpoint().source, Source::ZooKeeper(it) if it.is_copied);
+    let was_copied =
+        matches!(&replica.checkpoint().source, RecordedSource::ZooKeeper(it) if it.is_copied);
     let copied = CancellationToken::new();
-    let show = |view: &View| {
+    let show = |view: &ZooKeeperView| {
         turn.board.source.send_replace(SourceView::from(view));
         if view.is_copied {
             copied.cancel();

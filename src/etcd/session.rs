@@ -38,7 +38,7 @@ const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 
 /// Our login to one cluster. Clones share one token.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub struct AuthSession {
     credentials: Option<Credentials>,
     second_password: Option<Secret>,
     tls: Option<Tls>,
@@ -61,7 +61,7 @@ pub struct Connection {
     leader_required: bool,
 }
 
-impl Session {
+impl AuthSession {
     #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
@@ -342,12 +342,12 @@ impl Service<Request<Body>> for WithToken {
 mod tests {
     use super::*;
 
-    fn session(token: &str) -> Session {
+    fn session(token: &str) -> AuthSession {
         let credentials = Credentials {
             name: "n".to_owned(),
             password: Secret::new("p"),
         };
-        let session = Session::new(Some(credentials));
+        let session = AuthSession::new(Some(credentials));
         *session.token.held() = TokenState::of(token).unwrap();
         session
     }
@@ -380,7 +380,7 @@ mod tests {
         assert!(!shown.contains("abcdefgh"), "{shown}");
         session.forget();
         assert!(!session.is_login_due() && session.token.header().is_none());
-        let nobody = Session::new(None);
+        let nobody = AuthSession::new(None);
         nobody.note_refused();
         assert!(!nobody.is_login_due() && !nobody.is_refused());
     }

@@ -13,17 +13,17 @@
 //! ```
 //!
 //! [`Learner`] is the task, and lives as long as the process. Its decisions are in pure modules:
-//! [`ReceiveBuffer`] checks, orders and limits messages, and [`Node`] is raft.
+//! [`ReceiveBuffer`] checks, orders and limits messages, and [`RaftNode`] is raft.
 //!
-//! The caller of [`Node`] must, in this order:
+//! The caller of [`RaftNode`] must, in this order:
 //!
-//! 1. Feed it each append and heartbeat ([`Node::handle_message`]), appends in the order of their
-//!    index if possible.
-//! 2. After each input, take everything that [`Node::poll_message`], [`Node::poll_committed`] and
-//!    [`Node::poll_event`] yield. Messages may be sent at once: nothing in them speaks of an index
-//!    above the durable one.
+//! 1. Feed it each append and heartbeat ([`RaftNode::handle_message`]), appends in the order of
+//!    their index if possible.
+//! 2. After each input, take everything that [`RaftNode::poll_message`],
+//!    [`RaftNode::poll_committed`] and [`RaftNode::poll_event`] yield. Messages may be sent at
+//!    once: nothing in them speaks of an index above the durable one.
 //! 3. Once the standby holds the effects of the entries up to an index, say so
-//!    ([`Node::handle_durable`]); that releases acknowledgements.
+//!    ([`RaftNode::handle_durable`]); that releases acknowledgements.
 //! 4. After any error send nothing more to the primary. An answer could be a false promise.
 //!
 //! Deliberately absent: a clock tick, so it never campaigns; a vote, so it never elects.
@@ -57,7 +57,7 @@ pub use error::LearnerError;
 pub use history::{NewHistory, of_members};
 pub use log::Cut;
 pub use membership::{MemberChange, Membership, MembershipError, conf_change};
-pub use node::{Event, Node, Offered};
+pub use node::{Event, Offered, RaftNode};
 pub use receive::{DiscardCounts, ReceiveBuffer};
 pub use task::{Channels, Learner, LearnerEnd};
 pub use view::LearnerView;

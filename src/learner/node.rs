@@ -42,7 +42,7 @@ pub enum Event {
     Members(RaftIndex, MemberChange),
 }
 
-pub struct Node {
+pub struct RaftNode {
     us: MemberId,
     raw: RawNode<MemoryLog>,
     gate: AckGate,
@@ -58,13 +58,13 @@ pub struct Node {
 }
 
 /// `RawNode` has no `Debug`.
-impl std::fmt::Debug for Node {
+impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node").finish_non_exhaustive()
+        f.debug_struct("RaftNode").finish_non_exhaustive()
     }
 }
 
-impl Node {
+impl RaftNode {
     /// A learner whose log is cut at `cut`; everything up to there is durable in the standby.
     ///
     /// `members`: the primary's members as of the cut, as far as they are known; none when it
@@ -405,8 +405,8 @@ impl Node {
     }
 }
 
-/// Can a node be cut at this snapshot? [`Node::handle_snapshot`] asks by itself; without a node it
-/// must be asked before the snapshot is installed.
+/// Can a node be cut at this snapshot? [`RaftNode::handle_snapshot`] asks by itself; without a node
+/// it must be asked before the snapshot is installed.
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), LearnerError> {
     let Cut { index, members, .. } = cut_at(message);
     let leader = MemberId(message.from);

@@ -4,7 +4,7 @@
 //! ```text
 //! append -> [sound?] -> reorder -> [fits?] -> node -> held until durable
 //!                          |          |
-//!                          +-- dropped +--> the leader is told once, when the held ones are durable
+//!                          +-- dropped +--> the leader is told once, when those held are durable
 //! ```
 //!
 //! Everything that has not reached the standby is in memory: in the reorder buffer, in the node's
@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use super::error::LearnerError;
 use super::history::HistoryDoubts;
-use super::node::{Node, Offered};
+use super::node::{Offered, RaftNode};
 use super::reorder::{Reorder, ReorderStep, cost_bytes, entry_cost_bytes};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb::Message;
@@ -27,7 +27,7 @@ use crate::peer::kind::MessageKind;
 #[derive(Debug)]
 pub struct ReceiveBuffer {
     /// The caller polls it for output.
-    pub node: Node,
+    pub node: RaftNode,
     reorder: Reorder,
     limit_bytes: usize,
     undurable: Undurable,
@@ -51,7 +51,7 @@ pub struct DiscardCounts {
 impl ReceiveBuffer {
     /// `limit_bytes`: for everything received and not yet durable.
     #[must_use]
-    pub fn new(node: Node, limit_bytes: usize) -> Self {
+    pub fn new(node: RaftNode, limit_bytes: usize) -> Self {
         let undurable = Undurable {
             first: node.durable().next(),
             ..Undurable::default()

@@ -11,7 +11,7 @@ use super::error::LearnerError;
 use super::lag::LagClock;
 use super::log::Cut;
 use super::membership::MemberChange;
-use super::node::{Event, Node, Offered, check_snapshot, cut_at};
+use super::node::{Event, Offered, RaftNode, check_snapshot, cut_at};
 use super::receive::ReceiveBuffer;
 use super::unheard::Unheard;
 use super::view::LearnerView;
@@ -156,7 +156,7 @@ impl Learner {
         if group.voters.contains(&self.us.0) {
             self.transport.set_voter();
         }
-        let node = Node::new(self.us, from, members)?;
+        let node = RaftNode::new(self.us, from, members)?;
         let buffer = ReceiveBuffer::new(node, self.receive_bytes_max);
         self.state = LearnerState::Following(Box::new(buffer));
         let now = Some(Instant::now());

@@ -13,8 +13,8 @@ const US: MemberId = MemberId(9);
 const LEADER: u64 = 1;
 const OTHER: u64 = 2;
 
-fn node() -> Node {
-    Node::new(US, Cut::default(), []).unwrap()
+fn node() -> RaftNode {
+    RaftNode::new(US, Cut::default(), []).unwrap()
 }
 
 fn data(term: u64, index: u64) -> raftpb::Entry {
@@ -94,16 +94,16 @@ fn reject(to: u64, term: u64, index: u64, hint: (u64, u64)) -> raftpb::Message {
     }
 }
 
-fn step(node: &mut Node, message: raftpb::Message) -> Vec<raftpb::Message> {
+fn step(node: &mut RaftNode, message: raftpb::Message) -> Vec<raftpb::Message> {
     assert_eq!(node.handle_message(message), Ok(true));
     sent(node)
 }
 
-fn sent(node: &mut Node) -> Vec<raftpb::Message> {
+fn sent(node: &mut RaftNode) -> Vec<raftpb::Message> {
     std::iter::from_fn(|| node.poll_message()).collect()
 }
 
-fn committed(node: &mut Node) -> Vec<u64> {
+fn committed(node: &mut RaftNode) -> Vec<u64> {
     std::iter::from_fn(|| node.poll_committed())
         .map(|committed| committed.entry.index.0)
         .collect()
@@ -322,7 +322,7 @@ fn a_log_cut_at_a_checkpoint_goes_on_from_there() {
         members,
         ..Cut::default()
     };
-    let mut node = Node::new(US, cut, []).unwrap();
+    let mut node = RaftNode::new(US, cut, []).unwrap();
     let probe = append(LEADER, 5, (120, 5), vec![data(5, 121)], 121);
     assert_eq!(step(&mut node, probe), [reject(LEADER, 5, 120, (100, 4))]);
     let rest = append(LEADER, 5, (100, 4), vec![data(5, 101)], 101);
@@ -378,14 +378,14 @@ fn snapshot(
     }
 }
 
-fn node_at(index: u64, term: u64) -> Node {
+fn node_at(index: u64, term: u64) -> RaftNode {
     let cut = Cut {
         index: RaftIndex(index),
         term: Term(term),
         members: conf_state_to_raft(&group(&[LEADER, OTHER], &[US.0])),
         ..Cut::default()
     };
-    Node::new(US, cut, []).unwrap()
+    RaftNode::new(US, cut, []).unwrap()
 }
 
 #[test]
@@ -514,7 +514,7 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
         term: Term(4),
         ..Cut::default()
     };
-    let error = Node::new(US, cut, []).unwrap_err();
+    let error = RaftNode::new(US, cut, []).unwrap_err();
     assert!(matches!(error, LearnerError::CutMembers { .. }), "{error}");
     // A voter against our will is in the group as well.
     let promoted = offer(group(&[LEADER, US.0], &[]));
@@ -563,7 +563,7 @@ fn other(term: u64, index: u64) -> raftpb::Entry {
 }
 
 /// Holds entries up to 6 of term 2, all durable.
-fn node_at_6() -> Node {
+fn node_at_6() -> RaftNode {
     let mut node = node();
     let mut entries = bootstrap();
     entries.extend((4..=6).map(|index| data(2, index)));
@@ -625,11 +625,11 @@ fn a_leader_that_we_told_before_insists_and_is_believed() {
         term: Term(2),
         members: conf_state_to_raft(&group(&[LEADER], &[US.0])),
     };
-    let mut node = Node::new(US, cut.clone(), []).unwrap();
+    let mut node = RaftNode::new(US, cut.clone(), []).unwrap();
     let next = || append(LEADER, 2, (6, 2), vec![data(2, 7)], 7);
     assert_eq!(step(&mut node, next()), [reject(LEADER, 2, 6, (5, 0))]);
     assert_eq!(step(&mut node, next()), [ack(LEADER, 2, 6)]);
-    let mut node = Node::new(US, cut, []).unwrap();
+    let mut node = RaftNode::new(US, cut, []).unwrap();
     let theirs = append(LEADER, 2, (5, 2), vec![other(2, 6), data(2, 7)], 7);
     assert!(node.handle_message(theirs).is_err());
 }

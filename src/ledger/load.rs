@@ -9,9 +9,9 @@ use super::record::{self, Kind, RecordError};
 use super::roll::Ledger;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Position, PrimaryState, Settings};
+use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 
 /// Why a ledger cannot be used. The remedy is to install a snapshot of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +41,7 @@ pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRang
 #[derive(Debug)]
 pub struct Loader {
     stream: String,
-    place: Place,
+    place: LedgerExtent,
     state: PrimaryState,
     chunks: u32,
     journals: u64,
@@ -55,7 +55,12 @@ pub struct Loader {
 impl Loader {
     /// A loader for the ledger that a checkpoint at `position` names.
     #[must_use]
-    pub fn new(stream: &str, place: Place, settings: Settings, position: Position) -> Self {
+    pub fn new(
+        stream: &str,
+        place: LedgerExtent,
+        settings: ResolverSettings,
+        position: Position,
+    ) -> Self {
         Self {
             stream: stream.to_owned(),
             state: PrimaryState::new(settings, position),

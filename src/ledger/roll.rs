@@ -9,7 +9,7 @@ use super::rebase::Rebase;
 use super::record::{self, Kind};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, DigestKey, PrimaryState};
 
@@ -51,7 +51,7 @@ pub struct Record {
     pub puts: Vec<(Bytes, Bytes)>,
     pub delete: Option<KeyRange>,
     /// The records that count from then on.
-    pub place: Place,
+    pub place: LedgerExtent,
     journal_bytes: u64,
     step: Option<Step>,
 }
@@ -78,7 +78,7 @@ impl Record {
 #[derive(Clone, Debug)]
 pub struct Ledger {
     stream: String,
-    place: Place,
+    place: LedgerExtent,
     base_bytes: u64,
     journal_bytes: u64,
     sizes: Sizes,
@@ -93,8 +93,8 @@ impl Ledger {
     /// The ledger of a state without anything in it, in place of `old`, of which nothing counts any
     /// more.
     #[must_use]
-    pub fn new(stream: &str, old: Option<&Place>, digest_key: &DigestKey) -> Self {
-        let mut place = Place::empty(*digest_key.random());
+    pub fn new(stream: &str, old: Option<&LedgerExtent>, digest_key: &DigestKey) -> Self {
+        let mut place = LedgerExtent::empty(*digest_key.random());
         if let Some(old) = old {
             // Numbers are used once, so records of both are never taken for each other.
             place.generation = old.generation + 1;
@@ -105,7 +105,12 @@ impl Ledger {
     }
 
     /// A ledger of this size that was read.
-    pub(super) fn found(stream: &str, place: Place, base_bytes: u64, journal_bytes: u64) -> Self {
+    pub(super) fn found(
+        stream: &str,
+        place: LedgerExtent,
+        base_bytes: u64,
+        journal_bytes: u64,
+    ) -> Self {
         let base = reserved::ledger_base(stream, place.generation);
         let mut left_over: VecDeque<_> = reserved::ledger_bases(stream).without(&base).into();
         let journals = reserved::ledger_journal(stream, 0);
@@ -125,7 +130,7 @@ impl Ledger {
     }
 
     #[must_use]
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &LedgerExtent {
         &self.place
     }
 

@@ -8,19 +8,19 @@ use super::record::{self, Kind};
 use super::*;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     Alarms, AuthChange, Change, DigestKey, Former, FormerParts, KeyMeta, Layers, Login, Password,
-    Permission, Position, PrimaryState, Role, Rules, Settings, User, Version,
+    Permission, Position, PrimaryState, ResolverSettings, Role, Rules, User, Version,
 };
 use crate::pipeline::scope::Scope;
 use bytes::Bytes;
 
 const STREAM: &str = "s";
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ResolverSettings {
+    ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,
         rules: Rules::of(Version::new(3, 5, 33)).unwrap(),
@@ -437,6 +437,6 @@ fn a_ledger_that_is_written_at_once_loads_as_the_state() {
 #[test]
 fn a_place_is_empty_at_first() {
     let world = World::new();
-    assert_eq!(*world.ledger.place(), Place::empty([7; 32]));
+    assert_eq!(*world.ledger.place(), LedgerExtent::empty([7; 32]));
     world.assert_loads();
 }

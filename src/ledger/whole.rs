@@ -6,15 +6,15 @@ use bytes::Bytes;
 
 use super::rebase::Rebase;
 use super::roll::Sizes;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 
 /// The records of a ledger that says `state`, with their keys, and the place that a checkpoint
 /// beside them must name. The standby has every user's password.
 #[must_use]
-pub fn whole(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, Place) {
-    let mut place = Place::empty(*state.digest_key().random());
+pub fn whole(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
+    let mut place = LedgerExtent::empty(*state.digest_key().random());
     let mut base = Rebase::new(place.generation, place.first_journal, 0);
     let mut records = Vec::new();
     let (not_carried, chunk_bytes) = (BTreeSet::new(), Sizes::default().chunk_bytes);

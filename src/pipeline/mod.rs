@@ -24,14 +24,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::etcd::ids::{MemberId, Revision};
-use plan::{Batch, History, Limits, Planner, Update};
+use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
 use resolve::{Change, PrimaryState};
 use scope::Scope;
 
 pub use aligned::{Alignment, RIDING_MAX};
 pub use error::PipelineError;
 pub use input::Feed;
-pub use releases::{Answer, Judge, Seen, Span, Started};
+pub use releases::{Judge, ReleaseAnswer, Seen, Span, Started};
 pub use resolver::{CommittedEntry, Resolver, Tally};
 
 /// When to leave out states that a key had between.
@@ -100,7 +100,7 @@ impl Pipeline {
     pub fn new(
         state: PrimaryState,
         scope: Arc<Scope>,
-        limits: Limits,
+        limits: BatchLimits,
         policy: HistoryPolicy,
     ) -> Self {
         Self {
@@ -239,9 +239,9 @@ impl Pipeline {
             }
             let history = match self.policy {
                 // No client gets to see the states between in merged revisions.
-                HistoryPolicy::Auto if is_behind || self.must_merge() => History::Last,
-                HistoryPolicy::Keep | HistoryPolicy::Auto => History::Keep,
-                HistoryPolicy::Last => History::Last,
+                HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
+                HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
+                HistoryPolicy::Last => HistoryMode::Last,
             };
             let pushed = self.planner.push(update, history);
             if let Some(held) = pushed.map_err(|error| self.refuse(error.into()))? {

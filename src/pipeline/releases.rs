@@ -41,7 +41,7 @@ impl Span {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ReleaseAnswer {
     pub member: MemberId,
     /// None if it does not answer: the others count then.
     pub runs: Option<Version>,
@@ -55,7 +55,7 @@ pub struct Seen {
     /// The releases that its voters run now.
     pub running: Span,
     /// Their answers, in the order of the questions.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<ReleaseAnswer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,7 +261,7 @@ pub(super) struct Releases {
     voters: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Member>,
     /// In their order.
-    answers: Vec<Answer>,
+    answers: Vec<ReleaseAnswer>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -276,14 +276,14 @@ struct Member {
 
 impl Member {
     /// Its answer about its last start.
-    fn answer(&self, id: MemberId, answers: &[Answer]) -> Option<Answer> {
+    fn answer(&self, id: MemberId, answers: &[ReleaseAnswer]) -> Option<ReleaseAnswer> {
         let started = self.started?;
         let mut answers = answers.iter();
         let answer = answers.find(|answer| answer.member == id && started <= answer.asked_at);
         answer.copied()
     }
 
-    fn settle(&mut self, answer: Answer) {
+    fn settle(&mut self, answer: ReleaseAnswer) {
         self.runs = answer.runs.map(Span::one);
         self.started = None;
     }
@@ -475,7 +475,7 @@ mod tests {
     }
 
     fn answer(releases: &mut Releases, member: MemberId, runs: Version, asked_at: u64) {
-        releases.answers.push(Answer {
+        releases.answers.push(ReleaseAnswer {
             member,
             runs: Some(runs),
             asked_at: RaftIndex(asked_at),
@@ -591,7 +591,7 @@ mod tests {
     fn who_does_not_answer_or_does_not_vote_does_not_count() {
         let mut releases = Releases::new(BOTH, &[A, B], RaftIndex(10));
         answer(&mut releases, A, NEW, 15);
-        releases.answers.push(Answer {
+        releases.answers.push(ReleaseAnswer {
             member: B,
             runs: None,
             asked_at: RaftIndex(15),

@@ -8,10 +8,10 @@ use raft::eraftpb::ConfState;
 
 use super::entry::{self, Committed, Entry, Op};
 use super::inquiry::Inquiry;
-use super::plan::{Origin, Update};
+use super::plan::{Update, UpdateOrigin};
 use super::releases::{Judges, Releases};
 use super::resolve::{
-    self, Disagreement, Outcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
+    self, Disagreement, EntryOutcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
 };
 use super::scope::Scope;
 use super::{PipelineError, question};
@@ -116,8 +116,8 @@ impl Resolver {
         self.open_bytes += entry.data.len();
         let tally = self.tallies.entry(resolved.kind).or_default();
         match resolved.outcome {
-            Outcome::Effect => tally.with_effect += 1,
-            Outcome::None(_) => tally.without_effect += 1,
+            EntryOutcome::Effect => tally.with_effect += 1,
+            EntryOutcome::None(_) => tally.without_effect += 1,
         }
         if let Some(members) = &members {
             state.set_voters(members.voters.len());
@@ -128,7 +128,7 @@ impl Resolver {
         if let Some(disagreement) = resolved.disagreement {
             self.disagreements.push((entry.index, disagreement));
         }
-        let origin = Origin::Entry(entry.term, Fingerprint::of(&entry.data));
+        let origin = UpdateOrigin::Entry(entry.term, Fingerprint::of(&entry.data));
         Some(Update {
             members,
             frozen: frozen_by(state, frozen),

@@ -9,17 +9,19 @@ use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
 use crate::etcd::schema::DEPTH_MAX;
 use crate::pipeline::entry::Committed;
 use crate::pipeline::plan::{Put, Write};
-use crate::pipeline::resolve::{AuthState, DigestKey, Position, Rules, Settings, Value, Version};
+use crate::pipeline::resolve::{
+    AuthState, DigestKey, Position, ResolverSettings, Rules, Value, Version,
+};
 use crate::pipeline::scope;
 
-const LIMITS: Limits = Limits {
+const LIMITS: BatchLimits = BatchLimits {
     batch_ops_max: 100,
     batch_bytes_max: 1 << 20,
     txn_ops_max: 128,
 };
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ResolverSettings {
+    ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,
         rules: Rules::of(Version::new(3, 6, 14)).unwrap(),
@@ -465,7 +467,7 @@ fn what_is_in_scope_may_decide_for_all() {
 /// Keys outside the scope are recorded in the ledger, so they count.
 #[test]
 fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
-    let limits = Limits {
+    let limits = BatchLimits {
         batch_bytes_max: 1_000,
         ..LIMITS
     };
@@ -688,7 +690,7 @@ fn users_of_a_frozen_primary_wait_for_the_end_of_the_freeze() {
     let ours = freeze::member(ClusterId(1), "s", 7);
     let secured = |version| {
         let rules = Rules::of(version).unwrap();
-        let settings = Settings {
+        let settings = ResolverSettings {
             rules,
             ..settings()
         };
@@ -756,7 +758,7 @@ fn what_releases_apply_differently_counts_as_the_one_did_that_ran() {
     let upgraded = |log: [InternalRaftRequest; 4]| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
         let (before, now) = (Version::new(3, 4, 23), Version::new(3, 5, 33));
-        let answer = Answer {
+        let answer = ReleaseAnswer {
             member: MemberId(0),
             runs: Some(now),
             asked_at: RaftIndex(4),
@@ -818,7 +820,7 @@ fn a_field_that_is_not_known_means_nothing_to_known_releases() {
         pipeline
     };
     let answer = |pipeline: &mut Pipeline, runs| {
-        let answer = Answer {
+        let answer = ReleaseAnswer {
             member: MemberId(0),
             runs: Some(runs),
             asked_at: RaftIndex(1),

@@ -33,7 +33,7 @@ use crate::pipeline::Judge;
 use crate::pipeline::resolve::Rules;
 use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
-use crate::replica::{self, Found, Replica, Shown, state_file};
+use crate::replica::{self, Claimable, Replica, Shown, state_file};
 use feed::FileFeed;
 use plan::ReplayPlan;
 use source::ReplayFiles;
@@ -63,7 +63,7 @@ pub struct ReplayOptions {
     pub until_index: Option<RaftIndex>,
     /// The last revision to apply.
     pub until_revision: Option<Revision>,
-    pub replica: replica::Options,
+    pub replica: replica::ReplicaOptions,
     /// Where to write the primary's state at the end.
     pub dump_state: Option<PathBuf>,
 }
@@ -79,7 +79,7 @@ pub async fn run(
     let primary = source.cluster(options.primary_cluster)?;
     let rules = release::rules(&source)?;
     let replica = options.replica.clone();
-    let searching = Found::search(standby, replica, (primary, rules), &stop, |_| {});
+    let searching = Claimable::search(standby, replica, (primary, rules), &stop, |_| {});
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = tokio::task::block_in_place(planned)?;

@@ -78,7 +78,7 @@ impl ReplayReport {
         }
     }
 
-    pub(super) fn note(&mut self, view: &replica::View) {
+    pub(super) fn note(&mut self, view: &replica::ReplicaView) {
         self.tallies.clone_from(&view.tallies);
         self.batches = view.batches;
         self.disagreements.clone_from(&view.disagreements);

@@ -6,7 +6,7 @@ use etcd_client::GetOptions;
 
 use super::claim::Wanted;
 use super::moved::Moved;
-use super::recorded::{Known, known};
+use super::recorded::{RecordedState, known};
 use super::standby::{Etcd, Standby};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::plural::counted;
@@ -67,7 +67,7 @@ pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fa
 async fn check_count(
     standby: &mut Etcd,
     stream: &str,
-    known: &Known,
+    known: &RecordedState,
     scope: &Scope,
 ) -> Result<(), Fatal> {
     if scope.is_shared() || !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {

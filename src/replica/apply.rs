@@ -6,7 +6,7 @@ use super::install::content_of;
 use super::standby::{Auth, Leases, Standby};
 use super::{BatchView, CommitError, Replica, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// For a change of source: it is stored with the next transaction.
@@ -42,15 +42,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let state = self.pipeline.state_mut();
         state.apply(&change);
         match origin {
-            Origin::Entry(..) => {
+            UpdateOrigin::Entry(..) => {
                 state.restore_position(position);
                 self.compact().await;
             }
-            Origin::Installed(_) => {
+            UpdateOrigin::Installed(_) => {
                 state.restore_position(position);
                 self.begin_milestones();
             }
-            Origin::History | Origin::Difference | Origin::Correction => {}
+            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Correction => {}
         }
         let view = BatchView {
             entries: 1,

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::compare::{Difference, Found, differences};
+use super::compare::{Difference, KeyMismatch, differences};
 use super::standby::{Auth, Leases, Pages, Standby};
-use super::{CommitError, Options, Replica, WriteError};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::client::Members;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
@@ -79,7 +79,7 @@ impl Checked {
 }
 
 impl Checks {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(options: &ReplicaOptions) -> Self {
         let every = options.check_every;
         let first = every.unwrap_or_default().min(SOON);
         let now = Instant::now();
@@ -304,7 +304,8 @@ impl<S: Standby + Leases> Replica<S> {
                 .map(|it| it.name.escape_ascii().to_string()),
             "somebody else changed keys of the standby"
         );
-        let is_wanted = |difference: &&Difference| !matches!(difference.found, Found::Leased(_));
+        let is_wanted =
+            |difference: &&Difference| !matches!(difference.found, KeyMismatch::Leased(_));
         let expected = differences.iter().filter(is_wanted);
         let expected = expected.filter_map(|difference| difference.expected.as_ref());
         let keys: Vec<_> = expected.map(|(key, _)| key.clone()).collect();
@@ -323,8 +324,8 @@ impl<S: Standby + Leases> Replica<S> {
                     continue;
                 }
                 // The lease may end before this is written, and the key with it.
-                (Some(_), Found::Leased(value)) => Some(value),
-                (Some((_, meta)), Found::Nothing | Found::OtherValue) => {
+                (Some(_), KeyMismatch::Leased(value)) => Some(value),
+                (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
                     let value = values.next().flatten();
                     value.filter(|value| digest_key.digest(value) == meta.digest)
                 }

@@ -16,11 +16,11 @@ pub struct Difference {
     pub name: Bytes,
     /// The key's name on the primary and its metadata in the ledger; None if it should not exist.
     pub expected: Option<(Bytes, KeyMeta)>,
-    pub found: Found,
+    pub found: KeyMismatch,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum KeyMismatch {
     Nothing,
     OtherValue,
     /// The right value, attached to a lease with which it would vanish.
@@ -39,15 +39,15 @@ pub fn differences(
         known(scope, state, seen).merge_join_by(page, |(name, ..), there| name.cmp(&there.key));
     let differences = pairs.filter_map(|pair| {
         let (name, expected, found) = match pair {
-            Left((name, key, meta)) => (name, Some((key, meta)), Found::Nothing),
-            Right(there) => (there.key, None, Found::OtherValue),
+            Left((name, key, meta)) => (name, Some((key, meta)), KeyMismatch::Nothing),
+            Right(there) => (there.key, None, KeyMismatch::OtherValue),
             Both((name, key, meta), there)
                 if state.digest_key().digest(&there.value) != meta.digest =>
             {
-                (name, Some((key, meta)), Found::OtherValue)
+                (name, Some((key, meta)), KeyMismatch::OtherValue)
             }
             Both((name, key, meta), there) if there.lease != LeaseId(0) => {
-                (name, Some((key, meta)), Found::Leased(there.value))
+                (name, Some((key, meta)), KeyMismatch::Leased(there.value))
             }
             Both(..) => return None,
         };

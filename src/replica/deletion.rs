@@ -18,13 +18,13 @@ use bytes::Bytes;
 use super::commit::now;
 use super::leased::Attaching;
 use super::standby::{Failure, Leases, Standby};
-use super::writer::{LeaseCall, Writer, Written};
-use super::{CommitError, Options, Replica, WriteError};
+use super::writer::{LeaseCall, StreamWriter, Written};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
 use crate::ledger::deletes_of;
-use crate::pipeline::plan::{Batch, Origin, Write, list_max, nest};
+use crate::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
 use crate::pipeline::reserved;
 
 /// In seconds; etcd takes up to 285 years.
@@ -32,8 +32,8 @@ const TTL: i64 = 1_000_000_000;
 const KEYS_AT_ONCE: usize = 10_000;
 
 pub(super) struct Deleting<'a, S> {
-    pub(super) writer: &'a mut Writer<S>,
-    pub(super) options: &'a Options,
+    pub(super) writer: &'a mut StreamWriter<S>,
+    pub(super) options: &'a ReplicaOptions,
     pub(super) txn_ops_max: usize,
     pub(super) checkpoint: Checkpoint,
 }
@@ -139,7 +139,7 @@ impl<S: Standby + Leases> Replica<S> {
         let (change, scope) = (batch.change(), &self.options.scope);
         let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
         let entry = batch.updates().last().filter(|_| only_deletes);
-        let Some((Origin::Entry(term, fingerprint), position)) =
+        let Some((UpdateOrigin::Entry(term, fingerprint), position)) =
             entry.map(|entry| (entry.origin, entry.position))
         else {
             return Err(CommitError::TooLarge(refused));

@@ -1,6 +1,6 @@
 //! Whether a transaction keeps an aligned standby's history equal to the primary's. Pure.
 
-use crate::pipeline::plan::{Batch, Origin, Update, Write};
+use crate::pipeline::plan::{Batch, Update, UpdateOrigin, Write};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 
@@ -8,7 +8,10 @@ use crate::pipeline::scope::Scope;
 /// had in revision `at`.
 pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     let fits = |update: &Update| {
-        let is_part = matches!(update.origin, Origin::Difference | Origin::Correction);
+        let is_part = matches!(
+            update.origin,
+            UpdateOrigin::Difference | UpdateOrigin::Correction
+        );
         let is_due = !is_part && update.position.revision.0 == at;
         !update.is_merged && (is_due || !update.change.has_writes(scope))
     };

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::chain::LINKS_MAX;
-use super::proof::History;
+use super::proof::RevisionHistory;
 use super::standby::{Auth, Leases, Standby};
 use super::view::BatchView;
 use super::{CommitError, End, Replica, writer};
@@ -77,7 +77,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         input.judge.mark_changed();
         self.show();
         let (index, revision) = (self.checkpoint.index, self.checkpoint.revision);
-        let history = History::beginning(index, revision);
+        let history = RevisionHistory::beginning(index, revision);
         self.shown.history.send_replace(history);
         if let Err(end) = self.begin_auth(stop).await {
             return end;

@@ -1,9 +1,9 @@
 //! The standby, and the one way to write to it. IO.
 //!
 //! ```text
-//! Found::search -> Found::take -> Replica
+//! Claimable::search -> Claimable::take -> Replica
 //!   Replica::follow   entries or updates -+
-//!   Replica::install  a snapshot ---------+-> Batch -> commit -> Writer -> one guarded transaction
+//!   Replica::install  a snapshot ---------+-> Batch -> commit -> StreamWriter -> a guarded txn
 //!   Replica::apply    one update ---------+
 //! ```
 //!
@@ -64,8 +64,8 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::ledger::Ledger;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::auth::Access;
-use crate::pipeline::plan::{CompactionPolicy, Limits, Milestones, Write};
-use crate::pipeline::resolve::{Position, PrimaryState, Settings};
+use crate::pipeline::plan::{BatchLimits, CompactionPolicy, Milestones, Write};
+use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::pipeline::{HistoryPolicy, Pipeline};
 use standby::Standby;
@@ -76,7 +76,7 @@ pub use auth::{AuthView, Reconciler};
 pub use backlog::{EXACT_REPLAY_MAX, HURRIED_REPLAY_MAX};
 pub use check::Checked;
 pub use claim::{
-    Claim, Contact, ContactError, Found, Wanted, check_no_overlap, check_not_promoted,
+    Claim, Claimable, Contact, ContactError, Wanted, check_no_overlap, check_not_promoted,
     first_contact, if_unreadable,
 };
 pub use commit::CommitError;
@@ -85,16 +85,16 @@ pub use follow::Input;
 pub use kept::Kept;
 pub use metrics::Metrics;
 pub use promotion::{Attached, Promoting, RAISED_MAX, promoted_user, take_user_back};
-pub use proof::{Agreement, Difference, History, Proof};
+pub use proof::{Agreement, Difference, Proof, RevisionHistory};
 pub use record::{following, read_record};
-pub use recorded::{Known, known, state_at};
+pub use recorded::{RecordedState, known, state_at};
 pub use rejoin::Rejoining;
 pub use signal::Signal;
-pub use view::{BatchView, Shown, View};
-pub use writer::{WriteError, Writer, Written};
+pub use view::{BatchView, ReplicaView, Shown};
+pub use writer::{StreamWriter, WriteError, Written};
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ReplicaOptions {
     pub stream: String,
     pub scope: Arc<Scope>,
     pub history: HistoryPolicy,
@@ -117,7 +117,7 @@ pub struct Options {
 /// A standby that this process alone may write, and all that is known of it.
 #[derive(Debug)]
 pub struct Replica<S> {
-    writer: Writer<S>,
+    writer: StreamWriter<S>,
     /// As it was last written.
     checkpoint: Checkpoint,
     /// The standby's revision, as far as we know.
@@ -142,7 +142,7 @@ pub struct Replica<S> {
     former: Vec<LeaseId>,
     /// The primary's compact revision that was carried over last.
     compacted: Revision,
-    options: Options,
+    options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
     txn_ops_max: usize,
     shown: Shown,
@@ -171,7 +171,7 @@ impl<S> Replica<S> {
     }
 
     #[must_use]
-    pub fn options(&self) -> &Options {
+    pub fn options(&self) -> &ReplicaOptions {
         &self.options
     }
 
@@ -202,7 +202,7 @@ impl<S: Standby> Replica<S> {
         S: standby::Leases,
     {
         self.withdraw_all().await?;
-        let settings = Settings {
+        let settings = ResolverSettings {
             voters: 1,
             ..self.state().settings().clone()
         };
@@ -275,8 +275,8 @@ impl<S: Standby> Replica<S> {
     }
 }
 
-fn pipeline(options: &Options, txn_ops_max: usize, state: PrimaryState) -> Pipeline {
-    let limits = Limits {
+fn pipeline(options: &ReplicaOptions, txn_ops_max: usize, state: PrimaryState) -> Pipeline {
+    let limits = BatchLimits {
         batch_ops_max: options.batch_ops_max,
         batch_bytes_max: options.batch_bytes_max,
         txn_ops_max,

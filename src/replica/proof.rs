@@ -13,7 +13,7 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 
 /// Up to which revision the latest replicated entries led.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct RevisionHistory {
     /// The entries that made a revision, ascending, and the place where the history begins.
     made: VecDeque<(RaftIndex, Revision)>,
     last: RaftIndex,
@@ -22,7 +22,7 @@ pub struct History {
 /// Three seconds at 20,000 entries per second, and 1 MiB.
 const MADE_MAX: usize = 1 << 16;
 
-impl History {
+impl RevisionHistory {
     #[must_use]
     pub fn beginning(index: RaftIndex, revision: Revision) -> Self {
         Self {
@@ -124,7 +124,7 @@ impl Proof {
     pub fn note(
         &mut self,
         now: Instant,
-        (history, held): (&History, RaftIndex),
+        (history, held): (&RevisionHistory, RaftIndex),
         readings: &[Reading],
     ) {
         let figures = readings.iter().map(|reading| reading.second);
@@ -219,8 +219,8 @@ mod tests {
     }
 
     /// Each entry makes a revision, from 5 at index 10 to 10 at 15; 16 and 17 make none.
-    fn history() -> History {
-        let mut history = History::beginning(RaftIndex(10), Revision(5));
+    fn history() -> RevisionHistory {
+        let mut history = RevisionHistory::beginning(RaftIndex(10), Revision(5));
         for index in 11..=17 {
             history.push(RaftIndex(index), Revision(index.min(15) as i64 - 5));
         }
@@ -235,8 +235,8 @@ mod tests {
             [9, 10, 12, 15, 16, 17, 18].map(at),
             [None, Some(5), Some(7), Some(10), Some(10), Some(10), None]
         );
-        assert_eq!(History::default().at(RaftIndex(0)), None);
-        let mut long = History::default();
+        assert_eq!(RevisionHistory::default().at(RaftIndex(0)), None);
+        let mut long = RevisionHistory::default();
         for index in 1..=MADE_MAX as u64 + 1 {
             long.push(RaftIndex(index), Revision(index as i64));
         }

@@ -14,7 +14,7 @@ use crate::pipeline::resolve::PrimaryState;
 
 /// The primary state at a checkpoint.
 #[derive(Debug)]
-pub struct Known {
+pub struct RecordedState {
     pub checkpoint: Checkpoint,
     /// As it is stored, which may be in an older format.
     pub record: Bytes,
@@ -48,7 +48,7 @@ pub async fn known<S: Standby>(
     standby: &mut S,
     stream: &str,
     wanted: Wanted,
-) -> Result<Known, Fatal> {
+) -> Result<RecordedState, Fatal> {
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -61,7 +61,7 @@ pub async fn known<S: Standby>(
         checkpoint.landed_at(stored.mod_revision);
         match ledger_of(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {
-                return Ok(Known {
+                return Ok(RecordedState {
                     checkpoint,
                     record: stored.value,
                     written_at: stored.mod_revision,

@@ -15,7 +15,7 @@ use super::commit::now;
 use super::events::is_seen;
 use super::leased::Attaching;
 use super::standby::{Failure, Guard, Standby};
-use super::writer::Writer;
+use super::writer::StreamWriter;
 use super::{WriteError, read_record};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
@@ -27,7 +27,7 @@ use crate::pipeline::resolve::PrimaryState;
 
 #[derive(Debug)]
 pub struct Rejoining<S> {
-    writer: Writer<S>,
+    writer: StreamWriter<S>,
     stream: String,
     /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
@@ -51,7 +51,7 @@ impl<S: Standby> Rejoining<S> {
         let key = reserved::checkpoint_key(stream);
         let record = read_record(&mut standby, stream).await?;
         let guard = record.map_or(Guard::NoRecord, |(_, guard)| guard);
-        let writer = Writer::new(standby, key, guard, watch::Sender::default());
+        let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
         Ok(Self {
             writer,
             stream: stream.to_owned(),

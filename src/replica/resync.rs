@@ -7,7 +7,7 @@ use crate::ledger::checkpoint::{self, Checkpoint, Holder};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
 use crate::replica::if_unreadable;
-use crate::replica::standby::{Answer, Etcd, Failure, Guard, Standby, Transaction};
+use crate::replica::standby::{Etcd, Failure, Guard, Standby, Transaction, TxnAnswer};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ResyncError {
@@ -116,8 +116,8 @@ async fn change<S: Standby>(
             writes: Vec::new(),
         };
         match standby.write(&transaction).await? {
-            Answer::Applied(_) => return Ok(found),
-            Answer::GuardFailed => tokio::time::sleep(backoff.next_wait()).await,
+            TxnAnswer::Applied(_) => return Ok(found),
+            TxnAnswer::GuardFailed => tokio::time::sleep(backoff.next_wait()).await,
         }
     }
     Err(ResyncError::Busy(ATTEMPTS_MAX))

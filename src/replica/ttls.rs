@@ -15,8 +15,8 @@ use super::{End, Replica};
 use crate::client::Members;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::Source;
-use crate::pipeline::plan::{Origin, Update};
+use crate::ledger::checkpoint::RecordedSource;
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN};
 
 /// No member raises a TTL further, in seconds: with the longest election timeout of 50 s.
@@ -105,7 +105,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         stop: &CancellationToken,
     ) -> Result<(), End> {
         // Only the raft log leaves TTLs in doubt.
-        if self.checkpoint.source != Source::Raft {
+        if self.checkpoint.source != RecordedSource::Raft {
             self.doubts.leases.clear();
         }
         let Some(primary) = primary else {
@@ -139,7 +139,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
         };
         if !ttls.is_empty() {
-            let update = Update::new(Origin::Correction, state.position(), Change::granting(ttls));
+            let update = Update::new(
+                UpdateOrigin::Correction,
+                state.position(),
+                Change::granting(ttls),
+            );
             self.unless_stuck(vec![self.batch([update])], stop).await?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use super::Metrics;
 use super::auth::AuthView;
 use super::check::Checked;
 use super::install::Progress;
-use super::proof::History;
+use super::proof::RevisionHistory;
 use super::standby::shared::Neighbours;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
@@ -18,9 +18,9 @@ use crate::pipeline::{Started, Tally};
 /// The channels on which a replica publishes its status; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Shown {
-    pub follow: watch::Sender<View>,
+    pub follow: watch::Sender<ReplicaView>,
     /// The revisions that the entries in the standby made.
-    pub history: watch::Sender<History>,
+    pub history: watch::Sender<RevisionHistory>,
     /// Up to here the standby lacks only entries that wait for the next revision, as no key shows
     /// them; 0 if none do.
     pub covered: watch::Sender<RaftIndex>,
@@ -44,8 +44,8 @@ pub struct Shown {
 
 impl Shown {
     pub fn clear(&self) {
-        self.follow.send_replace(View::default());
-        self.history.send_replace(History::default());
+        self.follow.send_replace(ReplicaView::default());
+        self.history.send_replace(RevisionHistory::default());
         self.covered.send_replace(RaftIndex(0));
         self.unknown.send_replace(BTreeMap::new());
         self.install.send_replace(None);
@@ -59,7 +59,7 @@ impl Shown {
 
 /// How far a replica has followed.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct ReplicaView {
     /// Last entry whose effect was worked out.
     pub resolved: RaftIndex,
     /// Last entry whose effect the standby holds.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::standby::{
-    Answer, Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, request,
+    Failure, Guard, KeyValue, Leases, Link, Pages, Standby, Stored, Transaction, TxnAnswer, request,
 };
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{LeaseId, Revision};
@@ -90,7 +90,7 @@ impl Written {
 
 /// The only writer of a stream.
 #[derive(Debug)]
-pub struct Writer<S> {
+pub struct StreamWriter<S> {
     standby: S,
     key: Bytes,
     guard: Guard,
@@ -102,7 +102,7 @@ const FIRST_WAIT: Duration = Duration::from_millis(20);
 /// A promotion takes a stream for still after twice this time.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
 
-impl<S: Standby> Writer<S> {
+impl<S: Standby> StreamWriter<S> {
     /// A writer for the checkpoint at `key`, whose next transaction has `guard`;
     /// `trouble` shows why a batch is waiting, if one is.
     #[must_use]
@@ -173,8 +173,8 @@ impl<S: Standby> Writer<S> {
         let revision = loop {
             attempts += u32::try_from(records.len()).unwrap_or(1);
             match self.standby.write(&transaction).await {
-                Ok(Answer::Applied(revision)) => break revision,
-                Ok(Answer::GuardFailed) => match self.settle(&records).await? {
+                Ok(TxnAnswer::Applied(revision)) => break revision,
+                Ok(TxnAnswer::GuardFailed) => match self.settle(&records).await? {
                     Some(revision) => break revision,
                     None => return Err(self.never_ours()),
                 },
@@ -247,7 +247,7 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// Reads the value of a key of any size, as [`Writer::read`].
+    /// Reads the value of a key of any size, as [`StreamWriter::read`].
     pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, WriteError> {
         let range = KeyRange::single(key);
         loop {
@@ -259,7 +259,7 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// Reads keys with their revisions, as [`Writer::read`].
+    /// Reads keys with their revisions, as [`StreamWriter::read`].
     pub(super) async fn revisions(
         &mut self,
         range: &KeyRange,
@@ -273,7 +273,7 @@ impl<S: Standby> Writer<S> {
         }
     }
 
-    /// Reads the next page, as [`Writer::read`].
+    /// Reads the next page, as [`StreamWriter::read`].
     pub(super) async fn page(&mut self, pages: &mut Pages) -> Result<Vec<KeyValue>, WriteError> {
         loop {
             match pages.next(&mut self.standby).await {
@@ -381,7 +381,7 @@ pub(super) enum LeaseCall {
     Revoke,
 }
 
-impl<S: Standby + Leases> Writer<S> {
+impl<S: Standby + Leases> StreamWriter<S> {
     /// Calls until it is done, as long as the stream is ours; waits as long as waiting can help. No
     /// guard goes with it, so a late copy must do no harm.
     pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), WriteError> {

@@ -2,7 +2,7 @@
 
 use super::contents::Contents;
 use super::keys::LiveKey;
-use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState, Settings};
+use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState, ResolverSettings};
 
 impl Contents {
     /// `digest` returns the digest of a key's value under the digest key in `settings`, for example
@@ -10,7 +10,7 @@ impl Contents {
     #[must_use]
     pub fn primary_state(
         &self,
-        settings: Settings,
+        settings: ResolverSettings,
         mut digest: impl FnMut(usize, &LiveKey<'_>) -> Digest,
     ) -> PrimaryState {
         let mut state = PrimaryState::new(settings, self.position());

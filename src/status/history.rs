@@ -13,7 +13,7 @@ const POINTS_MAX: usize = 360;
 
 /// Points of the last hour, and the one that is still open.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct ChartHistory {
     points: VecDeque<Point>,
     open: Option<(Instant, Point)>,
     /// The primary's revision that the standby had reached at the last look.
@@ -58,7 +58,7 @@ impl Point {
     }
 }
 
-impl History {
+impl ChartHistory {
     /// Takes a look, to be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
         let is_following = page.phase == "streaming";
@@ -125,7 +125,7 @@ mod tests {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let board = Board::new("test", String::new(), Vec::new());
-        let mut history = History::default();
+        let mut history = ChartHistory::default();
         let mut note = |second: u64, phase: Phase| {
             board.phase.send_replace(phase);
             board.learner.send_modify(|view| {

@@ -16,7 +16,7 @@ use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::RaftIndex;
-use crate::replica::{Checked, Proof, View};
+use crate::replica::{Checked, Proof, ReplicaView};
 
 impl ProofPage {
     fn of(proof: &Proof, now: Instant) -> Option<Self> {
@@ -41,7 +41,7 @@ impl CheckPage {
 }
 
 impl RevisionPage {
-    fn of(view: &View) -> Self {
+    fn of(view: &ReplicaView) -> Self {
         Self {
             primary: view.primary_revision.0,
             primary_compact: view.compact_revision.0,
@@ -219,7 +219,7 @@ fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
 fn raft(
     board: &Board,
     learner: &crate::learner::LearnerView,
-    apply: &View,
+    apply: &ReplicaView,
     primary: Option<RaftIndex>,
     last_heard_seconds: Option<f64>,
 ) -> RaftPage {

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 
 use super::announced::Announced;
 use super::board::Board;
-use super::history::{History, HistoryPage};
+use super::history::{ChartHistory, HistoryPage};
 use super::look::since_1970;
 use super::metrics::Metrics;
 use super::page::Page;
@@ -34,7 +34,7 @@ struct Shown {
     board: Arc<Board>,
     metrics: Metrics,
     web: Web,
-    history: Mutex<History>,
+    history: Mutex<ChartHistory>,
 }
 
 impl Shown {
@@ -42,7 +42,7 @@ impl Shown {
         Page::of(&self.board, Instant::now())
     }
 
-    fn history(&self) -> MutexGuard<'_, History> {
+    fn history(&self) -> MutexGuard<'_, ChartHistory> {
         // Its methods leave it whole at every step.
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }

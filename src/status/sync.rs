@@ -237,7 +237,7 @@ mod tests {
     use crate::client::{Figures, Reading};
     use crate::etcd::ids::{MemberId, RaftIndex, Revision};
     use crate::exit::{Exit, Halt};
-    use crate::replica::History;
+    use crate::replica::RevisionHistory;
     use crate::replica::install::{Progress, Stage, Tally};
     use crate::status::{Board, Phase};
 
@@ -266,7 +266,7 @@ mod tests {
             first: figures,
             second: figures,
         };
-        let history = History::beginning(RaftIndex(12), Revision(7));
+        let history = RevisionHistory::beginning(RaftIndex(12), Revision(7));
         let mut proof = Proof::default();
         proof.note(now, (&history, RaftIndex(12)), &[reading]);
         proof

@@ -6,7 +6,7 @@ use super::page::Page;
 use super::source::{SourcePage, SourceRow, SourceView};
 use crate::etcd::plural::counted;
 use crate::replica::standby::shared::Counts;
-use crate::zookeeper::View;
+use crate::zookeeper::ZooKeeperView;
 use crate::zookeeper::client::Watches;
 
 fn row(label: &str, text: String, is_warning: bool) -> SourceRow {
@@ -17,7 +17,7 @@ fn row(label: &str, text: String, is_warning: bool) -> SourceRow {
     }
 }
 
-fn rows(view: &View) -> Vec<SourceRow> {
+fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
     let mut rows = Vec::new();
     if view.error.is_none() {
         let watches = match view.watches {
@@ -55,8 +55,8 @@ fn rows(view: &View) -> Vec<SourceRow> {
     rows
 }
 
-impl From<&View> for SourceView {
-    fn from(view: &View) -> Self {
+impl From<&ZooKeeperView> for SourceView {
+    fn from(view: &ZooKeeperView) -> Self {
         let figures = [
             ("zxid", view.zxid.unsigned_abs()),
             ("nodes", view.nodes.nodes),

@@ -11,7 +11,7 @@ use crate::pipeline::freeze;
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::scope::Mode;
 use crate::replica::standby::{Etcd, Failure, Guard};
-use crate::replica::{self, Found, Shown, if_unreadable, promoted_user};
+use crate::replica::{self, Claimable, Shown, if_unreadable, promoted_user};
 use futures_util::future;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl Clusters {
         let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
         let primary = (checkpoint.primary, Rules::newest());
-        let searching = Found::search(standby, options, primary, &stop, |_| {});
+        let searching = Claimable::search(standby, options, primary, &stop, |_| {});
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Box::pin(searching).await?.ok_or_else(stopped)?;
         let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));

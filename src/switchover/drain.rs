@@ -15,7 +15,7 @@ use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
 use super::clusters::Clusters;
-use super::known::Known;
+use super::known::Assessment;
 use super::steps::Steps;
 use super::survey::Status;
 use super::{stream, watched};
@@ -34,7 +34,7 @@ const REMEDY: &str = "stop that member and name its disk with --data-dir, or pro
 /// that were.
 pub(super) async fn drain(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     steps: &mut Steps<'_>,
 ) -> Result<u64, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
@@ -94,7 +94,7 @@ pub(super) async fn drain(
 /// The member to take entries from that the standby lacks, if there is one.
 fn survivor<'a>(
     clusters: &Clusters,
-    known: &'a Known,
+    known: &'a Assessment,
     held: &Checkpoint,
 ) -> Option<(&'a str, &'a Status)> {
     let (endpoint, status) = known.primary.furthest()?;
@@ -112,12 +112,12 @@ fn survivor<'a>(
 }
 
 /// Whether a standby between two states of the primary can be made whole.
-pub(super) fn can_complete(clusters: &Clusters, known: &Known) -> bool {
+pub(super) fn can_complete(clusters: &Clusters, known: &Assessment) -> bool {
     !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
 }
 
 /// Fails early if the drain would fail after the operator has confirmed.
-pub(super) fn check_survivor(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
+pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))
             if clusters.remains.data_dirs.is_empty()
@@ -148,7 +148,7 @@ async fn replay(
         include_undetermined: false,
         until_index: None,
         until_revision: None,
-        replica: replica::Options {
+        replica: replica::ReplicaOptions {
             // Clients are waiting.
             exact_replay_max: replica::HURRIED_REPLAY_MAX,
             ..stream::options(&clusters.standby, &clusters.stream, held)?

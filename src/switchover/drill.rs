@@ -17,17 +17,17 @@ use tempfile::TempDir;
 use super::clusters::{Clusters, Remains};
 use super::look::look;
 use super::promote::promote;
-use super::report::Report;
+use super::report::PromotionReport;
 use super::steps::Done;
 use crate::client::Role;
 use crate::config::Client;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::Access;
-use crate::tls::{Link, Pair, Settings, Tls};
+use crate::tls::{Link, Pair, Tls, TlsSettings};
 
 /// Where the copy runs.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct DrillSite {
     /// Folder with `etcd` and `etcdutl` (`etcdctl` for 3.4); those of `PATH` if none is given.
     pub programs: Option<PathBuf>,
     /// Folder for the copy, which is as large as the standby's database.
@@ -42,9 +42,9 @@ const HOST: &str = "127.0.0.1";
 /// Promotes a copy of the standby. Neither the standby nor the primary is changed.
 pub async fn drill(
     clusters: &Clusters,
-    place: &Place,
+    place: &DrillSite,
     mut show: impl FnMut(&Done),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let began = Instant::now();
     let folder = TempDir::with_prefix_in("etcd-syncer-drill-", &place.folder);
     let folder = folder.map_err(|error| failed("make a folder", &error))?;
@@ -102,10 +102,10 @@ fn certificate(folder: &Path, user: &str) -> Result<(Pair, Tls), Fatal> {
     for (file, text) in [(&pair.cert, made.pem()), (&pair.key, key.serialize_pem())] {
         std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
     }
-    let tls = Tls::load(Settings {
+    let tls = Tls::load(TlsSettings {
         trusted_ca: Some(pair.cert.clone()),
         pair: Some(pair.clone()),
-        ..Settings::new(Link::Standby)
+        ..TlsSettings::new(Link::Standby)
     });
     let tls = tls.map_err(|error| failed("use a certificate", &error))?;
     Ok((pair, tls))
@@ -125,7 +125,7 @@ struct Copy {
 impl Copy {
     /// With a certificate it takes that for a login.
     fn start(
-        place: &Place,
+        place: &DrillSite,
         folder: &TempDir,
         snapshot: &Path,
         pair: Option<&Pair>,
@@ -180,7 +180,7 @@ impl Drop for Copy {
 }
 
 /// Makes a data directory of a snapshot, for a member at this URL.
-fn restore(place: &Place, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
+fn restore(place: &DrillSite, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
     let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
         let mut command = program(place, name);
         command
@@ -208,7 +208,7 @@ fn restore(place: &Place, snapshot: &Path, data: &Path, peer: &str) -> Result<()
     Ok(())
 }
 
-fn program(place: &Place, name: &str) -> Command {
+fn program(place: &DrillSite, name: &str) -> Command {
     match &place.programs {
         Some(folder) => Command::new(folder.join(name)),
         None => Command::new(OsStr::new(name)),

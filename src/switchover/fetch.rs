@@ -29,7 +29,7 @@ use crate::snapshot::{self, Contents, DbFile, Raft};
 
 /// The metadata that a database alone does not hold, as far as it is known.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct DatabaseOrigin {
     pub(super) cluster: ClusterId,
     /// Unknown for a saved snapshot.
     around: Option<Around>,
@@ -70,7 +70,7 @@ pub(super) async fn fetch(
     primary: &Client,
     file: &File,
     ours: Option<&Bytes>,
-) -> Result<Origin, Fatal> {
+) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
         let member = Client {
@@ -108,7 +108,11 @@ pub async fn fetch_target(
     origin.target(file.path(), &raft)
 }
 
-async fn fetch_from(member: &Client, file: &File, ours: Option<&Bytes>) -> Result<Origin, Fatal> {
+async fn fetch_from(
+    member: &Client,
+    file: &File,
+    ours: Option<&Bytes>,
+) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
     let before = View::of(&cluster).await?;
     wait_for_write(&cluster, ours).await?;
@@ -127,7 +131,7 @@ async fn fetch_from(member: &Client, file: &File, ours: Option<&Bytes>) -> Resul
     }
     let [term, ..] = before.terms;
     let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
-    Ok(Origin {
+    Ok(DatabaseOrigin {
         cluster: before.cluster,
         around: Some(Around {
             members: before.members,
@@ -185,7 +189,7 @@ impl View {
     }
 }
 
-impl Origin {
+impl DatabaseOrigin {
     /// Of a saved snapshot.
     pub(super) fn of(cluster: ClusterId) -> Self {
         let around = None;

@@ -9,7 +9,7 @@ use crate::replica::standby::{Guard, Leases};
 
 /// The facts gathered before anything is changed.
 #[derive(Debug)]
-pub struct Known {
+pub struct Assessment {
     pub cluster: ClusterId,
     /// It says that the primary is frozen only if that is still so.
     pub checkpoint: Checkpoint,
@@ -18,7 +18,7 @@ pub struct Known {
     pub primary: Survey,
 }
 
-impl Known {
+impl Assessment {
     /// Entries that a surviving member knows and the standby lacks.
     #[must_use]
     pub fn missing(&self) -> Option<u64> {

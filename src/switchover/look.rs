@@ -2,14 +2,14 @@
 
 use super::clusters::Clusters;
 use super::drain::{can_complete, check_survivor};
-use super::known::{Known, check_room, half_installed};
+use super::known::{Assessment, check_room, half_installed};
 use super::still;
 use super::survey::Survey;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 
 /// Inspects the standby that is to be promoted. Changes nothing.
-pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
+pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
     let (mut checkpoint, promotion) = match record.ok_or_else(|| clusters.nothing(cluster))? {
@@ -21,7 +21,7 @@ pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
     // It may take writes again since, and the checkpoint does not show that.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
-    let known = Known {
+    let known = Assessment {
         cluster,
         checkpoint,
         promotion,
@@ -39,7 +39,7 @@ pub async fn look(clusters: &Clusters) -> Result<Known, Fatal> {
 }
 
 /// Fails if the standby was emptied, held more before, and nothing is there that completes it.
-fn check_emptied(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
+fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     let (index, before) = (known.checkpoint.index, known.checkpoint.held_before);
     let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
     if is_missing && clusters.remains.data_dirs.is_empty() && !clusters.remains.accepts_loss {
@@ -55,7 +55,7 @@ fn check_emptied(clusters: &Clusters, known: &Known) -> Result<(), Fatal> {
 }
 
 /// Fails if the standby must not be promoted as it is.
-fn check(clusters: &Clusters, known: &Known, will_be_whole: bool) -> Result<(), Fatal> {
+fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
     let ours = known.checkpoint.primary;
     if let Some(other) = known
         .primary

@@ -38,7 +38,7 @@ pub struct Member {
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Report {
+pub struct MembersReport {
     /// All digests are of this revision.
     pub revision: i64,
     pub members: Vec<Member>,
@@ -96,7 +96,7 @@ impl Peer {
 }
 
 /// Compares all voters of a cluster, also those that `primary` does not name.
-pub async fn compare(primary: &Client) -> Result<Report, Fatal> {
+pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
     let (peers, unreachable) = Box::pin(peers(primary)).await?;
     let voters = peers.len() + unreachable.len();
     let mut attempts = 0;
@@ -113,7 +113,7 @@ pub async fn compare(primary: &Client) -> Result<Report, Fatal> {
         let verdict = judge(&members, voters);
         // Users may have changed between two answers.
         if verdict == Verdict::Same || attempts >= 2 {
-            return Ok(Report {
+            return Ok(MembersReport {
                 revision,
                 members,
                 unreachable,

@@ -6,7 +6,7 @@ use super::steps::Steps;
 use crate::client::aloud;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Promotion, Step};
+use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::standby::{Auth, Leases, Standby};
 use crate::replica::{Attached, Promoting};
 
@@ -20,7 +20,7 @@ pub struct Opened {
 
 /// The primary that clients are leaving.
 #[derive(Clone, Copy, Debug)]
-pub struct Primary {
+pub struct OutgoingPrimary {
     /// The last revision that they may have seen there.
     pub seen: i64,
     /// True if it is frozen with all that it had, and can take them back: then nothing may be
@@ -39,7 +39,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     promoting: &mut Promoting<S>,
     user: Option<&str>,
     (primary, resting, after): (
-        Primary,
+        OutgoingPrimary,
         impl Future<Output = Result<(), Fatal>>,
         impl Future<Output = Option<String>>,
     ),
@@ -57,7 +57,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     let checkpoint = &promoting.record().checkpoint;
     // Clients have seen no revision that the standby does not have.
     let (is_aligned, is_whole) = (checkpoint.aligned, checkpoint.revision.0 == seen);
-    if promoting.record().step != Step::Open {
+    if promoting.record().step != PromotionStep::Open {
         // The slow steps come first, as leases run out meanwhile.
         if is_aligned {
             make_up_for_merged(promoting, seen, steps).await?;

@@ -4,8 +4,8 @@ use super::advice::Advice;
 use super::clusters::Clusters;
 use super::drain::drain;
 use super::hold::keep_leases;
-use super::known::{BETWEEN_STATES, Known, backlog, check_room, half_installed};
-use super::report::Report;
+use super::known::{Assessment, BETWEEN_STATES, backlog, check_room, half_installed};
+use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
 use super::{opening, still, watched};
@@ -30,9 +30,9 @@ const UNSEEN_REVISIONS: i64 = 5_000;
 /// [`Fatal`]; the same command goes on where this one ended.
 pub async fn promote(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     mut show: impl FnMut(&Done),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     match Box::pin(promote_alone(clusters, known, Steps::new(&mut show))).await {
         // A command that takes the stream from us has no record before the next step.
         Err(error) if error.exit == Exit::Fenced => {
@@ -61,9 +61,9 @@ pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
 /// The same. Only [`told`] knows whether an error means that another command was faster.
 pub(super) async fn promote_alone(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     mut steps: Steps<'_>,
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let (standby, _) = clusters.standby().await?;
     let mut brought_over = 0;
     let mut promoting = match &known.promotion {
@@ -93,7 +93,7 @@ pub(super) async fn promote_alone(
     let is_asked = !clusters.force && !promoting.record().is_open();
     let resting = must_rest(clusters, is_asked);
     let report = Box::pin(finish(clusters, &mut promoting, known, resting, steps)).await?;
-    Ok(Report {
+    Ok(PromotionReport {
         brought_over,
         ..report
     })
@@ -103,7 +103,7 @@ pub(super) async fn promote_alone(
 async fn take_over(
     clusters: &Clusters,
     mut standby: Etcd,
-    known: &Known,
+    known: &Assessment,
     steps: &mut Steps<'_>,
 ) -> Result<(replica::Replica<Etcd>, u64), Fatal> {
     check_room(&mut standby).await?;
@@ -170,7 +170,7 @@ pub(super) async fn take(
 }
 
 /// The worst that clients may see after a promotion, as a backlog may still be merged.
-pub async fn clients_after_loss(clusters: &Clusters, known: &Known) -> Result<Advice, Fatal> {
+pub async fn clients_after_loss(clusters: &Clusters, known: &Assessment) -> Result<Advice, Fatal> {
     let held = &known.checkpoint;
     let from = match held.aligned {
         true => held.revision.0,
@@ -188,11 +188,15 @@ pub async fn clients_after_loss(clusters: &Clusters, known: &Known) -> Result<Ad
     })
 }
 
-fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening::Primary {
+fn left_behind(
+    clusters: &Clusters,
+    known: &Assessment,
+    held: &Checkpoint,
+) -> opening::OutgoingPrimary {
     let (revision, is_frozen) = (held.revision.0, held.frozen.is_some());
     let received = revision + i64::from(u32::try_from(held.backlog).unwrap_or(u32::MAX));
     let seen = known.primary.revision().unwrap_or_default().max(received);
-    opening::Primary {
+    opening::OutgoingPrimary {
         seen: match is_frozen {
             true => revision,
             false => seen + UNSEEN_REVISIONS,
@@ -202,7 +206,7 @@ fn left_behind(clusters: &Clusters, known: &Known, held: &Checkpoint) -> opening
 }
 
 /// About the primary's raft index.
-fn last_index(known: &Known, held: &Checkpoint) -> RaftIndex {
+fn last_index(known: &Assessment, held: &Checkpoint) -> RaftIndex {
     let after = |index: u64| RaftIndex(index.saturating_add(held.backlog));
     if !held.is_watched() {
         return after(held.index.0);
@@ -216,10 +220,10 @@ fn last_index(known: &Known, held: &Checkpoint) -> RaftIndex {
 pub(super) async fn finish(
     clusters: &Clusters,
     promoting: &mut Promoting<Etcd>,
-    known: &Known,
+    known: &Assessment,
     resting: impl Future<Output = Result<(), Fatal>>,
     mut steps: Steps<'_>,
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let checkpoint = &promoting.record().checkpoint;
     let (index, frozen) = (last_index(known, checkpoint), checkpoint.frozen);
     let primary = left_behind(clusters, known, checkpoint);
@@ -245,7 +249,7 @@ pub(super) async fn finish(
     // one is needed.
     let is_open_to_anybody = promoting.close_to_strangers().await?;
     let checkpoint = &record.checkpoint;
-    Ok(Report {
+    Ok(PromotionReport {
         stream: clusters.stream.clone(),
         standby: about.cluster,
         primary: checkpoint.primary,

@@ -8,7 +8,7 @@ use etcd_client::AlarmType;
 
 use super::advice::Advice;
 use super::clusters::Clusters;
-use super::known::Known;
+use super::known::Assessment;
 use super::promote::raise_index;
 use super::steps::Steps;
 use super::stream::Goal;
@@ -57,7 +57,7 @@ pub enum Course {
 }
 
 /// Makes sure that the primary can be frozen, and that the standby follows it.
-pub async fn ready_to_switch(clusters: &Clusters, known: &Known) -> Result<Course, Fatal> {
+pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<Course, Fatal> {
     if known.promotion.is_some() {
         return Ok(Course::Exact);
     }

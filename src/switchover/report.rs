@@ -7,7 +7,7 @@ use crate::replica::Attached;
 
 /// The findings and steps of a promotion, fit to be kept as evidence.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Report {
+pub struct PromotionReport {
     pub stream: String,
     pub standby: ClusterId,
     pub primary: ClusterId,

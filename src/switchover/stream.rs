@@ -113,10 +113,10 @@ pub(super) fn options(
     standby: &Client,
     stream: &str,
     checkpoint: &Checkpoint,
-) -> Result<replica::Options, Fatal> {
+) -> Result<replica::ReplicaOptions, Fatal> {
     let scope = Scope::new(checkpoint.scope.clone())
         .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
-    Ok(replica::Options {
+    Ok(replica::ReplicaOptions {
         stream: stream.to_owned(),
         scope: Arc::new(scope),
         history: HistoryPolicy::Last,

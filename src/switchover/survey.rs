@@ -23,7 +23,7 @@ use crate::pipeline::freeze;
 const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Answer {
+pub struct SurveyAnswer {
     /// None if it does not let us in.
     pub status: Option<Status>,
     /// True if a majority answered through it.
@@ -53,7 +53,7 @@ impl Status {
     }
 }
 
-impl Answer {
+impl SurveyAnswer {
     /// True if an alarm keeps the primary from taking writes.
     #[must_use]
     pub fn is_frozen(&self) -> bool {
@@ -65,7 +65,7 @@ impl Answer {
 /// Each endpoint that was asked, with its answer or error.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Survey {
-    pub members: Vec<(String, Result<Answer, String>)>,
+    pub members: Vec<(String, Result<SurveyAnswer, String>)>,
 }
 
 impl Survey {
@@ -79,7 +79,7 @@ impl Survey {
         }
     }
 
-    fn answers(&self) -> impl Iterator<Item = &Answer> {
+    fn answers(&self) -> impl Iterator<Item = &SurveyAnswer> {
         let members = self.members.iter();
         members.filter_map(|(_, answer)| answer.as_ref().ok())
     }
@@ -169,7 +169,10 @@ pub(super) async fn sort_endpoints(cluster: &mut Client) {
 }
 
 /// Asks all endpoints at the same time, and waits so long for each.
-async fn ask_all(cluster: &Client, patience: Duration) -> Vec<(String, Result<Answer, String>)> {
+async fn ask_all(
+    cluster: &Client,
+    patience: Duration,
+) -> Vec<(String, Result<SurveyAnswer, String>)> {
     let asking = cluster.endpoints.iter().map(|endpoint| async move {
         let member = cluster.cluster(Role::PRIMARY, Duration::ZERO);
         let member = member.member(endpoint);
@@ -181,12 +184,12 @@ async fn ask_all(cluster: &Client, patience: Duration) -> Vec<(String, Result<An
     future::join_all(asking).await
 }
 
-async fn ask(member: &Cluster) -> Result<Answer, String> {
+async fn ask(member: &Cluster) -> Result<SurveyAnswer, String> {
     // At the same time: without a quorum a login takes all its patience, and so does a read.
     let has_quorum = async { Ok(has_quorum(member).await) };
     let asking = future::try_join(status(member), has_quorum);
     let (status, has_quorum) = asking.await?;
-    Ok(Answer { status, has_quorum })
+    Ok(SurveyAnswer { status, has_quorum })
 }
 
 /// The member's status; None if it does not let us in.
@@ -239,7 +242,11 @@ mod tests {
 
     const FROZEN: [&str; 2] = ["NOSPACE", "CORRUPT"];
 
-    fn answer(index: u64, member: MemberId, alarms: &[&str]) -> (String, Result<Answer, String>) {
+    fn answer(
+        index: u64,
+        member: MemberId,
+        alarms: &[&str],
+    ) -> (String, Result<SurveyAnswer, String>) {
         let errors = alarms
             .iter()
             .map(|alarm| format!("memberID:{} alarm:{alarm} ", member.0));
@@ -251,7 +258,7 @@ mod tests {
             database_bytes: 0,
             frozen_by: stopped_by(&errors.collect::<Vec<_>>()),
         };
-        let answer = Answer {
+        let answer = SurveyAnswer {
             status: Some(status),
             has_quorum: false,
         };

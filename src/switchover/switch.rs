@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use super::clusters::Clusters;
 use super::hold::keep_leases;
-use super::known::Known;
+use super::known::Assessment;
 use super::promote::{finish, promote_alone, raise_index, take, told};
 use super::ready::{Course, INDEX_RAISED_MAX, prepare};
-use super::report::Report;
+use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{begin_thaw, wait_for_thaw};
 use super::watched::LastPoll;
@@ -49,10 +49,10 @@ enum Left {
 /// after that the same command goes on, or [`super::call_off`] takes it back.
 pub async fn switch(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     course: Course,
     mut show: impl FnMut(&Done),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let switching = switch_alone(clusters, known, course, Steps::new(&mut show));
     let mut report = match Box::pin(switching).await {
         Err(error) if error.exit == Exit::Fenced => {
@@ -70,10 +70,10 @@ pub async fn switch(
 
 async fn switch_alone(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     course: Course,
     mut steps: Steps<'_>,
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let promotion = clusters.promotion(&mut standby).await?;
     if promotion.is_some() != known.promotion.is_some() {
@@ -116,10 +116,10 @@ async fn freeze_and_open(
     clusters: &Clusters,
     primary: &Cluster,
     before: &[MemberId],
-    known: &Known,
+    known: &Assessment,
     last_poll: Option<LastPoll>,
     (kept, mut steps): (Kept, Steps<'_>),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
     let freezing = Box::pin(freeze(

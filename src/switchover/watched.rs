@@ -20,7 +20,7 @@ use crate::replica::lock::lease_of;
 use crate::replica::standby::{Etcd, Failure, Leases as _};
 use crate::replica::{self, Replica, Shown, Signal, Wanted};
 use crate::watch::leases::{self, UNKNOWN_TTL};
-use crate::watch::{Primary, Users, adopt, in_parts, next_update, target, users_change};
+use crate::watch::{Users, WatchedPrimary, adopt, in_parts, next_update, target, users_change};
 
 const POLLED_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub(super) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Opti
 
 /// The primary's users from before a freeze, so that clients do not wait for a snapshot.
 pub(super) struct LastPoll {
-    primary: Primary,
+    primary: WatchedPrimary,
     users: Users,
     auth: AuthState,
 }
@@ -63,7 +63,7 @@ impl LastPoll {
         let Some(client) = clusters.primary.as_ref().filter(|_| is_watched) else {
             return Ok(None);
         };
-        let primary = Primary::meet(client, &Scope::all()).await?;
+        let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
         let known = Box::pin(replica::known(standby, &clusters.stream, Wanted::Leases)).await?;
         let mut users = Users::new(std::env::temp_dir());
         let reading = Box::pin(users.read(&primary, known.state.auth()));

@@ -21,7 +21,7 @@ use super::config::client;
 use super::error::ConnectionError;
 use super::fault::{Fault, hex};
 use super::files::Material;
-use super::link::Settings;
+use super::link::TlsSettings;
 use super::probe::{speaks_http, speaks_only_http1, speaks_tls};
 use super::verifier::Verifier;
 
@@ -30,7 +30,7 @@ use super::verifier::Verifier;
 pub(super) struct Ends {
     pub(super) who: String,
     /// None without TLS.
-    ours: Option<(Arc<Settings>, Arc<Material>)>,
+    ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
     /// The name that the server's certificate must have.
     host: Option<ServerName<'static>>,
     local: Option<IpAddr>,
@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 impl Ends {
     pub(super) fn new(
         who: &str,
-        ours: Option<(Arc<Settings>, Arc<Material>)>,
+        ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
         host: Option<ServerName<'static>>,
         tcp: &TcpStream,
     ) -> Self {
@@ -168,7 +168,7 @@ impl Ends {
     /// sending. So connect again and only listen.
     async fn refused_again(
         &self,
-        settings: &Settings,
+        settings: &TlsSettings,
         material: &Arc<Material>,
     ) -> Option<ConnectionError> {
         let verifier = Arc::new(Verifier::new(Arc::clone(material)));

@@ -12,7 +12,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::certificate::{Certificate, without_zeros};
 use super::key;
-use super::link::{Link, Pair, Settings};
+use super::link::{Link, Pair, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
 
@@ -56,7 +56,7 @@ pub(super) struct Own {
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Material {
-    pub(super) fn of(settings: &Settings, files: &PemFiles) -> Result<Self, FilesError> {
+    pub(super) fn of(settings: &TlsSettings, files: &PemFiles) -> Result<Self, FilesError> {
         let mut dated = Vec::new();
         let own = match (&settings.pair, &files.cert, &files.key) {
             (Some(pair), Some(cert), Some(key)) => {
@@ -91,7 +91,7 @@ pub(super) struct PemFiles {
 }
 
 impl PemFiles {
-    pub(super) fn read(settings: &Settings) -> Result<Self, FilesError> {
+    pub(super) fn read(settings: &TlsSettings) -> Result<Self, FilesError> {
         let options = settings.link.options();
         let read = |option, path: Option<&PathBuf>| path.map(|path| read(option, path)).transpose();
         let pair = settings.pair.as_ref();
@@ -249,7 +249,7 @@ impl Own {
 }
 
 fn trust(
-    settings: &Settings,
+    settings: &TlsSettings,
     path: &Path,
     roots: Vec<CertificateDer<'static>>,
     revoked: Option<&[u8]>,

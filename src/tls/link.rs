@@ -74,7 +74,7 @@ impl Link {
 }
 
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct TlsSettings {
     pub link: Link,
     /// Our certificate and its key, which may be one file.
     pub pair: Option<Pair>,
@@ -106,7 +106,7 @@ pub enum MinVersion {
     Tls13,
 }
 
-impl Settings {
+impl TlsSettings {
     #[must_use]
     pub fn new(link: Link) -> Self {
         Self {

@@ -30,7 +30,7 @@ mod x509;
 
 pub use error::ConnectionError;
 pub use files::{FilesError, shown as shown_path};
-pub use link::{Link, MinVersion, Pair, Settings};
+pub use link::{Link, MinVersion, Pair, TlsSettings};
 pub use port::Port;
 pub use store::{Alarm, Tls, TlsView};
 pub use stream::{Refusal, Stream};

@@ -12,7 +12,7 @@ use tokio::net::lookup_host;
 use super::certificate::{Host, TlsRole};
 use super::fault::Fault;
 use super::files::{Material, Own};
-use super::link::Settings;
+use super::link::TlsSettings;
 use super::store::Tls;
 use super::trust::Presenter;
 
@@ -37,7 +37,7 @@ impl Material {
     /// Ignores faults of the CA: the other ends may trust other CAs than we do.
     pub(super) fn check_ours(
         &self,
-        settings: &Settings,
+        settings: &TlsSettings,
         role: TlsRole,
         now: SystemTime,
     ) -> Option<Fault> {

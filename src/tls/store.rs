@@ -13,12 +13,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::fault::{Fault, shown};
 use super::files::{FilesError, Material, Own, PemFiles};
-use super::link::{Link, Settings};
+use super::link::{Link, TlsSettings};
 
 /// The certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Tls {
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<TlsSettings>,
     state: Arc<Mutex<TlsState>>,
 }
 
@@ -58,7 +58,7 @@ const REPLACING: Duration = Duration::from_secs(3);
 
 impl Tls {
     /// Reads the files of a link for the first time. Certificates may have expired.
-    pub fn load(settings: Settings) -> Result<Self, FilesError> {
+    pub fn load(settings: TlsSettings) -> Result<Self, FilesError> {
         let files = PemFiles::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
         if settings.link == Link::Peer && material.own.is_none() {

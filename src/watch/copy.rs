@@ -16,7 +16,7 @@ use tokio::task::block_in_place;
 
 use super::leases::UNKNOWN_TTL;
 use super::overlay::Overlay;
-use super::{Interruption, Primary, Reader};
+use super::{Interruption, Reader, WatchedPrimary};
 use crate::client::{Cluster, Failure, record};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
@@ -39,7 +39,7 @@ pub struct Copied {
     pub no_snapshot: Option<String>,
 }
 
-impl Primary {
+impl WatchedPrimary {
     /// Writes the database to `file`. `folder` needs room for the live keys once more.
     pub async fn copy(&self, mut file: &File, folder: &Path) -> Result<Copied, Interruption> {
         self.progress

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::events::Revised;
 use super::leases::{self, Ttls};
-use super::{Interruption, Mirror, Primary, Reader, Users};
+use super::{Interruption, Mirror, Reader, Users, WatchedPrimary};
 use crate::config::Watching;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::Revision;
@@ -24,7 +24,7 @@ const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
 pub struct Follower<'a> {
-    pub(super) primary: &'a Primary,
+    pub(super) primary: &'a WatchedPrimary,
     pub(super) options: Watching,
     mirror: Mutex<Mirror>,
     updates: mpsc::UnboundedSender<Vec<Update>>,
@@ -33,7 +33,7 @@ pub struct Follower<'a> {
 impl<'a> Follower<'a> {
     #[must_use]
     pub fn new(
-        primary: &'a Primary,
+        primary: &'a WatchedPrimary,
         options: Watching,
         mirror: Mirror,
         updates: mpsc::UnboundedSender<Vec<Update>>,

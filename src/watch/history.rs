@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_client::StatusResponse;
 
 use super::mirror::index_lead;
-use super::{Interruption, Primary};
+use super::{Interruption, WatchedPrimary};
 use crate::client::Failure;
 use crate::ledger::checkpoint::Checkpoint;
 
@@ -16,7 +16,7 @@ use crate::ledger::checkpoint::Checkpoint;
 const LOOKS: u32 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
-impl Primary {
+impl WatchedPrimary {
     /// From now on the primary is held to the history of this checkpoint.
     pub fn expect_history_of(&self, checkpoint: &Checkpoint) {
         self.progress

@@ -8,8 +8,8 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::{Checkpoint, Source};
-use crate::pipeline::plan::{Origin, Update};
+use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, KeyMeta, Lease, Position, PrimaryState, Row, Value};
 use crate::pipeline::scope::Scope;
 
@@ -22,19 +22,19 @@ const UNSEEN: Fingerprint = Fingerprint(0);
 pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
     match checkpoint.source {
         _ if checkpoint.is_by_content() || checkpoint.resync => None,
-        Source::Watch(lead) => lead,
-        Source::Raft if checkpoint.index.0 > 1 => {
+        RecordedSource::Watch(lead) => lead,
+        RecordedSource::Raft if checkpoint.index.0 > 1 => {
             Some(checkpoint.index.0.cast_signed() - checkpoint.revision.0)
         }
-        Source::Raft | Source::ZooKeeper(_) => None,
+        RecordedSource::Raft | RecordedSource::ZooKeeper(_) => None,
     }
 }
 
 /// Makes a checkpoint of the raft log one of a watch; its index goes on as a counter.
 pub fn adopt(checkpoint: &mut Checkpoint) {
     checkpoint.member = MemberId(0);
-    if checkpoint.source == Source::Raft {
-        checkpoint.source = Source::Watch(index_lead(checkpoint));
+    if checkpoint.source == RecordedSource::Raft {
+        checkpoint.source = RecordedSource::Watch(index_lead(checkpoint));
         (checkpoint.term, checkpoint.fingerprint, checkpoint.releases) = (Term(0), None, None);
     }
 }
@@ -60,7 +60,7 @@ pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Ch
         ..after
     };
     Update::new(
-        Origin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)),
+        UpdateOrigin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)),
         position,
         change,
     )
@@ -200,13 +200,13 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::resolve::{DigestKey, Rules, Settings};
+    use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
     use crate::watch::leases::{in_doubt, polled, to_poll};
 
     const LEASE: LeaseId = LeaseId(7);
 
     fn mirror() -> Mirror {
-        let settings = Settings {
+        let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min: 2,
             rules: Rules::newest(),

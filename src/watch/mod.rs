@@ -30,7 +30,7 @@ pub use copy::{Copied, FIRST_INDEX, target};
 pub use events::Interruption;
 pub use follower::Follower;
 pub use mirror::{Mirror, adopt, in_parts, next_update};
-pub use primary::Primary;
+pub use primary::WatchedPrimary;
 pub use progress::{Poll, Progress};
 pub use reader::Reader;
 pub use users::{NOT_ROOT, Users, users_change};

@@ -8,7 +8,7 @@ use etcd_client::GetOptions;
 use tokio::time::sleep;
 
 use super::{
-    Follower, Interruption, NOT_ROOT, Poll, Primary, Progress, Users, in_parts, leases,
+    Follower, Interruption, NOT_ROOT, Poll, Progress, Users, WatchedPrimary, in_parts, leases,
     users_change,
 };
 use crate::client::Failure;
@@ -93,7 +93,7 @@ impl Follower<'_> {
     /// Shows the outcome of a poll; the pause until the next one.
     fn note(
         &self,
-        primary: &Primary,
+        primary: &WatchedPrimary,
         polled: Polled,
         place: fn(&mut Progress) -> &mut Poll,
     ) -> Result<Duration, Interruption> {
@@ -135,7 +135,7 @@ impl Follower<'_> {
         });
     }
 
-    async fn poll_leases(&self, primary: &Primary) -> Polled {
+    async fn poll_leases(&self, primary: &WatchedPrimary) -> Polled {
         self.verified().await;
         primary.check_history().await?;
         let (listed, warning) = match primary.cluster.leases().await {
@@ -148,7 +148,7 @@ impl Follower<'_> {
         Ok(warning)
     }
 
-    async fn poll_users(&self, primary: &Primary, users: &mut Users) -> Polled {
+    async fn poll_users(&self, primary: &WatchedPrimary, users: &mut Users) -> Polled {
         self.verified().await;
         primary.check_history().await?;
         let known = self.mirror().state.auth().clone();
@@ -161,7 +161,7 @@ impl Follower<'_> {
     }
 
     /// Counts the keys, and finds compactions.
-    async fn poll_keys(&self, primary: &Primary) -> Polled {
+    async fn poll_keys(&self, primary: &WatchedPrimary) -> Polled {
         self.verified().await;
         primary.check_history().await?;
         self.count(primary).await?;
@@ -174,7 +174,7 @@ impl Follower<'_> {
     }
 
     /// Compares the number of keys; false if the mirror's revision is compacted.
-    pub(super) async fn count(&self, primary: &Primary) -> Result<bool, Interruption> {
+    pub(super) async fn count(&self, primary: &WatchedPrimary) -> Result<bool, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
             (mirror.revision(), mirror.state.keys().len())
@@ -188,7 +188,7 @@ impl Follower<'_> {
     }
 
     /// Audits all keys at once, while the mirror stands still.
-    pub(super) async fn audit_all(&self, primary: &Primary) -> Result<(), Interruption> {
+    pub(super) async fn audit_all(&self, primary: &WatchedPrimary) -> Result<(), Interruption> {
         let mut rest = Some(primary.range.clone());
         while let Some(range) = rest {
             rest = self.audit(primary, &range).await?;
@@ -206,7 +206,7 @@ impl Follower<'_> {
     /// of it if the mirror's revision is compacted.
     async fn audit(
         &self,
-        primary: &Primary,
+        primary: &WatchedPrimary,
         range: &KeyRange,
     ) -> Result<Option<KeyRange>, Interruption> {
         let (revision, ours) = {

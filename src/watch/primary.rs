@@ -20,7 +20,7 @@ const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 
 /// Clones share one connection.
 #[derive(Clone)]
-pub struct Primary {
+pub struct WatchedPrimary {
     pub id: ClusterId,
     pub cluster: Arc<Cluster>,
     pub progress: watch::Sender<Progress>,
@@ -32,7 +32,7 @@ pub struct Primary {
     pub(super) range: KeyRange,
 }
 
-impl Primary {
+impl WatchedPrimary {
     /// Tries each endpoint once, and finds out which keys our user may read.
     pub async fn meet(client: &Client, scope: &Scope) -> Result<Self, Interruption> {
         let cluster = client.cluster(Role::PRIMARY, Duration::ZERO);

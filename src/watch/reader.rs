@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Primary;
+use super::WatchedPrimary;
 use super::events::{Interruption, Revised, Sequence};
 use crate::client::{Failure, Watch, Watched};
 use crate::etcd::ids::Revision;
@@ -34,7 +34,7 @@ pub struct Reader {
 impl Reader {
     /// Watches from a revision on, which comes again, or from now on.
     pub(super) async fn open(
-        primary: &Primary,
+        primary: &WatchedPrimary,
         from: Option<Revision>,
     ) -> Result<Self, Interruption> {
         let is_dense = primary.sees_all_keys();
@@ -81,7 +81,7 @@ impl Reader {
 }
 
 /// Earlier releases answer a progress request ahead of their events.
-async fn orders_progress(primary: &Primary) -> bool {
+async fn orders_progress(primary: &WatchedPrimary) -> bool {
     let status = primary.status().await.ok().flatten();
     let release = status.and_then(|status| Version::parse(status.version()));
     release.is_some_and(|release| {
@@ -90,7 +90,7 @@ async fn orders_progress(primary: &Primary) -> bool {
 }
 
 struct Task {
-    primary: Primary,
+    primary: WatchedPrimary,
     sequence: Sequence,
     start: Revision,
     behind_max: i64,

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::Primary;
+use super::WatchedPrimary;
 use super::copy::save;
 use crate::client::{Cluster, Failure};
 use crate::exit::with_causes;
@@ -61,7 +61,7 @@ impl Users {
     /// The users now. Until a snapshot is read, passwords and revision stay those of `known`.
     pub async fn read(
         &mut self,
-        primary: &Primary,
+        primary: &WatchedPrimary,
         known: &AuthState,
     ) -> Result<AuthState, Failure> {
         let status = primary.cluster.auth_status().await?;

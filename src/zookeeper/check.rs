@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::client::codec::{Aspect, Outcome};
-use super::client::{Disconnect, Ensemble, Session};
+use super::client::codec::{Aspect, ReadOutcome};
+use super::client::{Disconnect, Ensemble, ZooKeeperSession};
 use super::path;
 use super::walk::Walk;
 use crate::client::{Cluster, Failure};
@@ -43,13 +43,13 @@ impl Finding {
         matches!(self, Self::Missing | Self::Extra | Self::Value)
     }
 
-    fn of(node: Option<&Outcome>, pair: &Pair, is_preview: bool) -> Option<Self> {
-        if is_preview && let (Some(Outcome::Node(node)), Some(key)) = (node, &pair.public) {
+    fn of(node: Option<&ReadOutcome>, pair: &Pair, is_preview: bool) -> Option<Self> {
+        if is_preview && let (Some(ReadOutcome::Node(node)), Some(key)) = (node, &pair.public) {
             return (key.value != node.data || key.lease != LeaseId(0)).then_some(Self::Shadowed);
         }
         match (node, &pair.copy, pair.standing()) {
-            (Some(Outcome::Denied), ..) => Some(Self::Unreadable),
-            (Some(Outcome::Node(node)), Some(copy), _) if node.data != copy.value => {
+            (Some(ReadOutcome::Denied), ..) => Some(Self::Unreadable),
+            (Some(ReadOutcome::Node(node)), Some(copy), _) if node.data != copy.value => {
                 Some(Self::Value)
             }
             (Some(_), _, Standing::Ours) | (None, _, Standing::Absent) => None,
@@ -141,10 +141,10 @@ fn having(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -
 
 /// The nodes that exist at these paths, and with a scope those below them.
 async fn read(
-    session: &mut Session,
+    session: &mut ZooKeeperSession,
     paths: &[Bytes],
     below: Option<&Scope>,
-) -> Result<BTreeMap<Bytes, Outcome>, Disconnect> {
+) -> Result<BTreeMap<Bytes, ReadOutcome>, Disconnect> {
     let (mut walk, mut tree) = (Walk::of(paths.to_vec()), BTreeMap::new());
     while !walk.is_empty() {
         let reads = walk.next_batch();
@@ -153,18 +153,18 @@ async fn read(
         walk.adapt(&outcomes);
         for ((_, path), outcome) in reads.into_iter().zip(outcomes) {
             match &outcome {
-                Outcome::Children(names) => {
+                ReadOutcome::Children(names) => {
                     let children = names.iter().map(|name| path::child(&path, name));
                     let wanted =
                         children.filter(|it| below.is_some_and(|scope| scope.contains(it)));
                     wanted.for_each(|child| walk.push((Aspect::Data, child)));
                     continue;
                 }
-                Outcome::Missing => continue,
-                Outcome::Node(node) if node.has_children && below.is_some() => {
+                ReadOutcome::Missing => continue,
+                ReadOutcome::Node(node) if node.has_children && below.is_some() => {
                     walk.push((Aspect::Children, path.clone()));
                 }
-                Outcome::Node(_) | Outcome::Denied => {}
+                ReadOutcome::Node(_) | ReadOutcome::Denied => {}
             }
             tree.insert(path, outcome);
         }

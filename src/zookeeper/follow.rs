@@ -8,11 +8,11 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::client::{Disconnect, Session};
+use super::client::{Disconnect, ZooKeeperSession};
 use super::mirror::Mirror;
 use super::request::Request;
 use super::write::{recover, stored_mark, write};
-use super::{Settings, View};
+use super::{ZooKeeperSettings, ZooKeeperView};
 use crate::client::Failure;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::plural::counted;
@@ -42,9 +42,9 @@ enum Interruption {
 /// Follows until the standby cannot be written. It may be dropped at any time, with the replica:
 /// each write is guarded, and the next process compares everything.
 pub async fn follow(
-    settings: &Settings,
+    settings: &ZooKeeperSettings,
     replica: &mut Replica<Etcd>,
-    show: &(dyn Fn(&View) + Sync),
+    show: &(dyn Fn(&ZooKeeperView) + Sync),
 ) -> Result<Infallible, replica::CommitError> {
     Box::pin(recover(replica)).await?;
     let (scope, mut mark) = (Arc::clone(&replica.options().scope), stored_mark(replica));
@@ -64,9 +64,9 @@ pub async fn follow(
         ),
         fenced: Instant::now(),
         backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
-        view: View {
+        view: ZooKeeperView {
             outside,
-            ..View::default()
+            ..ZooKeeperView::default()
         },
         settings,
         replica,
@@ -87,15 +87,15 @@ pub async fn follow(
 }
 
 struct Follower<'a> {
-    settings: &'a Settings,
+    settings: &'a ZooKeeperSettings,
     replica: &'a mut Replica<Etcd>,
     mirror: Mirror,
     /// The same moment on both clocks: a step of the system's clock must not end a hold.
     started: (Instant, Duration),
     fenced: Instant,
     backoff: Backoff,
-    view: View,
-    show: &'a (dyn Fn(&View) + Sync),
+    view: ZooKeeperView,
+    show: &'a (dyn Fn(&ZooKeeperView) + Sync),
 }
 
 /// True once in each period; never for a period of zero.
@@ -112,7 +112,7 @@ impl Follower<'_> {
         self.started.1 + self.started.0.elapsed()
     }
 
-    async fn connect(&mut self) -> Result<Session, replica::CommitError> {
+    async fn connect(&mut self) -> Result<ZooKeeperSession, replica::CommitError> {
         let (ensemble, roots) = (&self.settings.ensemble, &self.mirror.roots().to_vec());
         let (began, zxid) = (Instant::now(), self.mirror.identity.zxid);
         let is_doubted = self.mirror.identity.doubt().is_some();
@@ -148,7 +148,7 @@ impl Follower<'_> {
         self.publish();
     }
 
-    async fn run(&mut self, session: &mut Session) -> Result<(), Interruption> {
+    async fn run(&mut self, session: &mut ZooKeeperSession) -> Result<(), Interruption> {
         tracing::info!(server = %session.server, watches = ?session.watches, "connected to ZooKeeper");
         self.mirror
             .connected(session.watches, session.zxid, self.replica.state());
@@ -196,7 +196,7 @@ impl Follower<'_> {
     }
 
     /// Reads one batch, and writes the result.
-    async fn step(&mut self, session: &mut Session) -> Result<(), Interruption> {
+    async fn step(&mut self, session: &mut ZooKeeperSession) -> Result<(), Interruption> {
         let reads = self.mirror.next_batch();
         let outcomes = session.read(&reads).await?;
         self.view.reads += reads.len() as u64;
@@ -294,7 +294,7 @@ impl Follower<'_> {
     fn publish(&mut self) {
         let (mirror, ledger) = (&self.mirror, self.replica.state());
         let applications = KeyRange::prefix(&Bytes::from_static(b"/services/"));
-        let view = View {
+        let view = ZooKeeperView {
             backlog: mirror.backlog(),
             is_compared: mirror.is_compared(),
             nodes: mirror.live,
@@ -313,7 +313,7 @@ impl Follower<'_> {
     }
 }
 
-fn log_news(previous: &View, view: &View) {
+fn log_news(previous: &ZooKeeperView, view: &ZooKeeperView) {
     if view.is_compared && !previous.is_compared {
         let (nodes, missing) = (view.nodes.nodes, view.missing);
         tracing::info!(nodes, missing, zxid = %format_args!("{:#x}", view.zxid), "compared the tree");

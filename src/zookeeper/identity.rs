@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::client::codec::Node;
+use super::client::codec::Znode;
 use super::path;
 use crate::ledger::checkpoint::zookeeper::{Anchor, Mark};
 
@@ -63,7 +63,7 @@ impl Identity {
     }
 
     /// Takes the result of a read; None if the node is missing.
-    pub(super) fn observe(&mut self, roots: &[Bytes], path: &Bytes, node: Option<&Node>) {
+    pub(super) fn observe(&mut self, roots: &[Bytes], path: &Bytes, node: Option<&Znode>) {
         let found = node.map(|node| Anchor {
             path: path.clone(),
             czxid: node.czxid,
@@ -123,9 +123,9 @@ mod tests {
     fn a_stand_in_for_the_root_may_be_deleted_but_not_between_sessions() {
         let mut identity = Identity::new(&Mark::default());
         let read = |identity: &mut Identity, path: &'static str, czxid: Option<i64>| {
-            let node = czxid.map(|czxid| Node {
+            let node = czxid.map(|czxid| Znode {
                 czxid,
-                ..Node::default()
+                ..Znode::default()
             });
             identity.observe(&["/".into()], &path.into(), node.as_ref());
             identity.settle(9, false);

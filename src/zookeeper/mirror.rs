@@ -21,11 +21,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::client::Watches;
-use super::client::codec::{Aspect, Node, Outcome, Read};
+use super::client::codec::{Aspect, Read, ReadOutcome, Znode};
 use super::hold::Brake;
 use super::identity::Identity;
 use super::path;
-use super::view::Held;
+use super::view::HeldDeletions;
 use super::walk::Walk;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::ledger::checkpoint::zookeeper::{Census, Mark};
@@ -209,7 +209,7 @@ impl Mirror {
     /// so a node that returns right after it was found missing is discovered again.
     pub(super) fn absorb(
         &mut self,
-        outcomes: Vec<Outcome>,
+        outcomes: Vec<ReadOutcome>,
         ledger: &PrimaryState,
     ) -> BTreeMap<Bytes, Row> {
         self.round.adapt(&outcomes);
@@ -219,8 +219,8 @@ impl Mirror {
             std::mem::take(&mut self.asked).into_iter().zip(outcomes)
         {
             match outcome {
-                Outcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
-                Outcome::Children(names) => {
+                ReadOutcome::Node(node) => puts.extend(self.found(path, node, lane, ledger)),
+                ReadOutcome::Children(names) => {
                     for name in names {
                         let child = path::child(&path, &name);
                         if !self.is_live(&child, ledger) && self.scope.contains(&child) {
@@ -231,8 +231,8 @@ impl Mirror {
                     }
                 }
                 // The node's own event follows.
-                Outcome::Missing if aspect == Aspect::Children => {}
-                Outcome::Missing => {
+                ReadOutcome::Missing if aspect == Aspect::Children => {}
+                ReadOutcome::Missing => {
                     self.observe(&path, None);
                     if let Some(known) = ledger.key(&path)
                         && self.missing.insert(path.clone())
@@ -241,7 +241,7 @@ impl Mirror {
                         self.fixed += u64::from(lane == Lane::Comparison);
                     }
                 }
-                Outcome::Denied => {
+                ReadOutcome::Denied => {
                     self.revive(&path, ledger);
                     // No list will tell whether these have returned.
                     let below = self
@@ -274,7 +274,7 @@ impl Mirror {
     fn found(
         &mut self,
         path: Bytes,
-        node: Node,
+        node: Znode,
         lane: Lane,
         ledger: &PrimaryState,
     ) -> Option<(Bytes, Row)> {
@@ -308,7 +308,7 @@ impl Mirror {
         Some((path, Row { meta, value }))
     }
 
-    fn observe(&mut self, path: &Bytes, node: Option<&Node>) {
+    fn observe(&mut self, path: &Bytes, node: Option<&Znode>) {
         self.unreadable.remove(path);
         self.too_large.remove(path);
         self.identity
@@ -366,17 +366,17 @@ impl Mirror {
         }
     }
 
-    pub(super) fn held(&self, now: Duration) -> Option<Held> {
+    pub(super) fn held(&self, now: Duration) -> Option<HeldDeletions> {
         let keys = self.missing.len();
         if let Some(doubt) = self.identity.doubt() {
-            return Some(Held {
+            return Some(HeldDeletions {
                 keys,
                 reason: doubt.to_string(),
                 seconds_left: None,
             });
         }
         let (before, live) = (self.brake.hold?.before?, self.live);
-        Some(Held {
+        Some(HeldDeletions {
             keys,
             reason: format!(
                 "too many nodes vanished within a minute: ZooKeeper has {} of {} nodes, {} of {} \

@@ -30,7 +30,7 @@ mod write;
 use std::time::Duration;
 
 pub use follow::follow;
-pub use view::{Held, View};
+pub use view::{HeldDeletions, ZooKeeperView};
 
 use crate::etcd::ids::ClusterId;
 
@@ -38,7 +38,7 @@ use crate::etcd::ids::ClusterId;
 pub const CLUSTER: ClusterId = ClusterId(0x7a6b);
 
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ZooKeeperSettings {
     pub ensemble: client::Ensemble,
     /// How long deletions in bulk are held back; zero for not at all.
     pub hold_deletions: Duration,

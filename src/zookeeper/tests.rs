@@ -7,11 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::client::Watches;
-use super::client::codec::{Aspect, Node, Outcome, Read};
+use super::client::codec::{Aspect, Read, ReadOutcome, Znode};
 use super::mirror::Mirror;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::zookeeper::Mark;
-use crate::pipeline::resolve::{Change, DigestKey, Position, PrimaryState, Rules, Settings};
+use crate::pipeline::resolve::{
+    Change, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
+};
 use crate::pipeline::scope::{Mode, Prefixes, Scope};
 
 const PATHS: [&str; 8] = [
@@ -20,7 +22,7 @@ const PATHS: [&str; 8] = [
 
 #[derive(Clone, Default)]
 struct Server {
-    nodes: BTreeMap<String, Node>,
+    nodes: BTreeMap<String, Znode>,
     denied: BTreeSet<&'static str>,
     zxid: i64,
     watches: Watches,
@@ -62,10 +64,10 @@ impl Server {
             self.armed
                 .remove(&(Aspect::Children, path.to_owned().into()));
         } else if parent.is_empty() || self.nodes.contains_key(parent) {
-            let new = Node {
+            let new = Znode {
                 czxid: self.zxid,
                 is_ephemeral: path.ends_with(['c', 'd']),
-                ..Node::default()
+                ..Znode::default()
             };
             self.nodes.entry(path.to_owned()).or_insert(new).mzxid = self.zxid;
         } else {
@@ -77,18 +79,18 @@ impl Server {
         }
     }
 
-    fn read(&mut self, read: &Read) -> Outcome {
+    fn read(&mut self, read: &Read) -> ReadOutcome {
         let path = std::str::from_utf8(&read.1).unwrap();
         let (children, Some(node)) = (self.children(path), self.nodes.get(path)) else {
-            return Outcome::Missing;
+            return ReadOutcome::Missing;
         };
         if self.denied.contains(path) {
-            return Outcome::Denied;
+            return ReadOutcome::Denied;
         }
         self.armed.insert(read.clone());
         match read.0 {
-            Aspect::Children => Outcome::Children(children),
-            Aspect::Data => Outcome::Node(Node {
+            Aspect::Children => ReadOutcome::Children(children),
+            Aspect::Data => ReadOutcome::Node(Znode {
                 has_children: !children.is_empty(),
                 ..node.clone()
             }),
@@ -114,7 +116,7 @@ fn scope() -> Arc<Scope> {
 
 impl Stream {
     fn of(server: Server) -> Self {
-        let settings = Settings {
+        let settings = ResolverSettings {
             digest_key: DigestKey::new(&[0; 32]),
             lease_ttl_min: 0,
             rules: Rules::newest(),

@@ -9,7 +9,7 @@ use crate::ledger::checkpoint::zookeeper::Census;
 use crate::replica::standby::shared::Sample;
 
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct ZooKeeperView {
     /// Why there is no session.
     pub error: Option<String>,
     pub server: String,
@@ -29,7 +29,7 @@ pub struct View {
     pub missing: usize,
     /// Keys that were copied under earlier prefixes.
     pub outside: usize,
-    pub held: Option<Held>,
+    pub held: Option<HeldDeletions>,
     pub absent_prefixes: Sample,
     pub unreadable: Sample,
     pub too_large: Sample,
@@ -44,14 +44,14 @@ pub struct View {
 
 /// Deletions are held back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldDeletions {
     pub keys: usize,
     pub reason: String,
     /// None if only an operator ends it.
     pub seconds_left: Option<u64>,
 }
 
-impl fmt::Display for Held {
+impl fmt::Display for HeldDeletions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -66,11 +66,11 @@ impl fmt::Display for Held {
     }
 }
 
-impl View {
+impl ZooKeeperView {
     pub(super) fn summary(&self) -> String {
         match (&self.error, &self.held) {
             (Some(error), _) => error.clone(),
-            (None, Some(Held { keys, reason, .. })) => format!(
+            (None, Some(HeldDeletions { keys, reason, .. })) => format!(
                 "following {}, and holding back the deletion of {}: {reason}",
                 self.server,
                 counted(keys, "key")

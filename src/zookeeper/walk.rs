@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::client::codec::{Aspect, Outcome, Read};
+use super::client::codec::{Aspect, Read, ReadOutcome};
 
 const FIRST_READS: usize = 50;
 const READS_MAX: usize = 500;
@@ -59,10 +59,10 @@ impl Walk {
     }
 
     /// Sizes the next batch by the data in the last one.
-    pub(super) fn adapt(&mut self, outcomes: &[Outcome]) {
+    pub(super) fn adapt(&mut self, outcomes: &[ReadOutcome]) {
         let sizes = outcomes.iter().map(|outcome| match outcome {
-            Outcome::Node(node) => node.data.len(),
-            Outcome::Children(_) | Outcome::Missing | Outcome::Denied => 0,
+            ReadOutcome::Node(node) => node.data.len(),
+            ReadOutcome::Children(_) | ReadOutcome::Missing | ReadOutcome::Denied => 0,
         });
         if let Some(average) = sizes.sum::<usize>().checked_div(outcomes.len()) {
             let tried = self.reads_max.max(4 * outcomes.len()).min(READS_MAX);

@@ -5,22 +5,22 @@ use bytes::Bytes;
 use crate::client::Failure;
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{Revision, Term};
-use crate::ledger::checkpoint::Source;
+use crate::ledger::checkpoint::RecordedSource;
 use crate::ledger::checkpoint::zookeeper::Mark;
-use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, Position};
 use crate::replica::standby::Etcd;
 use crate::replica::{self, Replica};
 
 pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
     match &replica.checkpoint().source {
-        Source::ZooKeeper(mark) => mark.clone(),
-        Source::Raft | Source::Watch(_) => Mark::default(),
+        RecordedSource::ZooKeeper(mark) => mark.clone(),
+        RecordedSource::Raft | RecordedSource::Watch(_) => Mark::default(),
     }
 }
 
 /// The revision counts changed nodes. A zxid would spoil rates: it leaps at each election.
-fn update(replica: &Replica<Etcd>, origin: Origin, change: Change) -> Update {
+fn update(replica: &Replica<Etcd>, origin: UpdateOrigin, change: Change) -> Update {
     let nodes = (change.puts.len() + change.deletes.len()) as u64;
     let position = Position {
         index: replica.checkpoint().index.next(),
@@ -50,7 +50,7 @@ pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::
         ..Change::default()
     };
     replica
-        .apply(update(replica, Origin::Installed(Term(0)), change))
+        .apply(update(replica, UpdateOrigin::Installed(Term(0)), change))
         .await
 }
 
@@ -78,9 +78,9 @@ pub(super) async fn write(
     parts.reverse();
     while let Some(mut part) = parts.pop() {
         if parts.is_empty() {
-            replica.checkpoint_mut().source = Source::ZooKeeper(mark.clone());
+            replica.checkpoint_mut().source = RecordedSource::ZooKeeper(mark.clone());
         }
-        let origin = Origin::Entry(Term(0), Fingerprint::of(&[]));
+        let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         match Box::pin(replica.apply(update(replica, origin, part.clone()))).await {
             Err(replica::CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {

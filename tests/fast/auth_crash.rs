@@ -17,7 +17,7 @@ use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::{DigestKey, Password, Permission, Position, PrimaryState};
 use etcd_syncer::replica::Revisions;
 use etcd_syncer::replica::standby::{
-    About, Answer, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction,
+    About, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer,
 };
 
 use crate::fast::auth_model::Word;
@@ -87,7 +87,7 @@ impl Both {
 }
 
 impl Standby for Both {
-    async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         self.through(async |this| this.keys.write(transaction).await)
             .await
     }

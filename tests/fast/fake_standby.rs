@@ -14,7 +14,7 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::replica::standby::{
-    About, Answer, Failure, Guard, KeyValue, Standby, Stored, Transaction,
+    About, Failure, Guard, KeyValue, Standby, Stored, Transaction, TxnAnswer,
 };
 
 /// What happens to one call. Faults of writes happen to reads in so far as they make sense there.
@@ -245,7 +245,7 @@ impl State {
     }
 
     /// All copies of a chain arrive.
-    fn apply(&mut self, chain: &Transaction) -> Result<Answer, Failure> {
+    fn apply(&mut self, chain: &Transaction) -> Result<TxnAnswer, Failure> {
         self.check_chain(chain)?;
         let mut answer = self.apply_one(chain)?;
         for (before, link) in chain.records().zip(&chain.links) {
@@ -258,17 +258,17 @@ impl State {
                     writes: link.writes.clone(),
                     links: Vec::new(),
                 })?,
-                None => Answer::GuardFailed,
+                None => TxnAnswer::GuardFailed,
             };
         }
         Ok(answer)
     }
 
-    fn apply_one(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    fn apply_one(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         let writes = flat(&transaction.writes);
         self.check(transaction, &writes)?;
         if !self.holds(transaction) {
-            return Ok(Answer::GuardFailed);
+            return Ok(TxnAnswer::GuardFailed);
         }
         for write in &writes {
             if let Write::Put(put) = write
@@ -303,7 +303,7 @@ impl State {
         }
         self.history.push(transaction.checkpoint.clone());
         self.remember();
-        Ok(Answer::Applied(self.revision))
+        Ok(TxnAnswer::Applied(self.revision))
     }
 
     /// Ends a lease, and its keys in one revision.
@@ -446,7 +446,7 @@ fn write_course(
     state: &mut State,
     fault: Option<Fault>,
     transaction: &Transaction,
-) -> (Course, Option<Result<Answer, Failure>>) {
+) -> (Course, Option<Result<TxnAnswer, Failure>>) {
     let Some(fault) = fault else {
         return (Course::Answered, Some(state.apply(transaction)));
     };
@@ -520,7 +520,7 @@ impl FakeStandby {
 }
 
 impl Standby for FakeStandby {
-    async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         let (course, answer) = {
             let mut state = self.state();
             let fault = state.begin(Some(&transaction.checkpoint_key));

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::plan::{Limits, Put, Write};
+use etcd_syncer::pipeline::plan::{BatchLimits, Put, Write};
 use etcd_syncer::pipeline::resolve::{
-    DigestKey, Position, PrimaryState, Rules, Settings, Value, Version,
+    DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version,
 };
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Pipeline, Polled};
@@ -68,13 +68,13 @@ fn read(path: &Path) -> Result<Fixture> {
 }
 
 fn pipeline(version: Version) -> Result<Pipeline> {
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: DigestKey::new(&[1; 32]),
         lease_ttl_min: 2,
         rules: Rules::of(version)?,
         voters: 1,
     };
-    let limits = Limits {
+    let limits = BatchLimits {
         batch_ops_max: 100,
         batch_bytes_max: 1 << 20,
         txn_ops_max: 128,

@@ -14,7 +14,7 @@ use etcd_syncer::pipeline::resolve::Value;
 use etcd_syncer::pipeline::scope::{Prefixes, Scope};
 use etcd_syncer::replica::standby::{Failure, Guard, Standby};
 use etcd_syncer::replica::{
-    Claim, Contact, ContactError, WriteError as Error, Writer, first_contact,
+    Claim, Contact, ContactError, StreamWriter, WriteError as Error, first_contact,
 };
 use tokio::sync::watch;
 
@@ -119,7 +119,7 @@ async fn process(standby: &FakeStandby, number: u64) -> Ended {
     };
     let first = contact.checkpoint.map_or(0, |c| c.index.0 + 1);
     let (trouble, seen) = watch::channel(None);
-    let mut writer = Writer::new(standby, key(), contact.guard, trouble);
+    let mut writer = StreamWriter::new(standby, key(), contact.guard, trouble);
     let done = usize::try_from(first).unwrap();
     for (batch, writes) in batches().iter().enumerate().skip(done) {
         let checkpoint = checkpoint(number, batch);
@@ -302,9 +302,9 @@ async fn another_writer_at_any_call_fences_us() {
     }
 }
 
-fn writer(standby: &FakeStandby, guard: Guard) -> Writer<FakeStandby> {
+fn writer(standby: &FakeStandby, guard: Guard) -> StreamWriter<FakeStandby> {
     let (trouble, _) = watch::channel(None);
-    Writer::new(standby.clone(), key(), guard, trouble)
+    StreamWriter::new(standby.clone(), key(), guard, trouble)
 }
 
 #[tokio::test(start_paused = true)]
@@ -358,7 +358,7 @@ async fn trouble_is_shown_until_it_is_over() {
         let standby = FakeStandby::with_faults(faults);
         let (trouble, seen) = watch::channel(None);
         let guard = Guard::NothingThere;
-        let mut writer = Writer::new(standby.clone(), key(), guard, trouble);
+        let mut writer = StreamWriter::new(standby.clone(), key(), guard, trouble);
         let first = checkpoint(7, 0);
         {
             let write = writer.write(vec![], first.encode());

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use etcd_client::{Client, ConnectOptions, Error};
-use etcd_syncer::client::{Options, Role};
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::client::{ClusterOptions, Role};
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::replica::standby::Etcd;
 use tonic::Code;
 
@@ -18,8 +18,8 @@ pub const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
 /// The program's own way to a standby, logged in like this.
 #[must_use]
-pub fn standby(endpoints: Vec<String>, session: Session) -> Etcd {
-    let options = Options {
+pub fn standby(endpoints: Vec<String>, session: AuthSession) -> Etcd {
+    let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints,
         timeout: REQUEST_WITHIN,

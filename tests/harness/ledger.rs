@@ -6,7 +6,7 @@ use etcd_syncer::ledger::Loader;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings, Version,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules, Version,
 };
 
 /// The primary's state at the checkpoint of a stream; `record` has what lies under a key.
@@ -18,7 +18,7 @@ pub fn ledger(stream: &str, record: impl Fn(&[u8]) -> Option<Bytes>) -> Result<P
     let checkpoint = Checkpoint::decode(&found)?;
     let phase = checkpoint.phase;
     ensure!(phase == Phase::Streaming, "the standby is {phase:?}");
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: DigestKey::new(&checkpoint.ledger.digest_key),
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         // Nothing is resolved with them.

@@ -7,11 +7,11 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions};
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::replica::standby::{Auth, Etcd, Failure, Leases, Standby, read_store};
-use etcd_syncer::tls::{Link, Pair, Settings, Tls};
+use etcd_syncer::tls::{Link, Pair, Tls, TlsSettings};
 
 use crate::fast::auth_model::{OURS, Word};
 use crate::fast::fake_auth::FakeAuth;
@@ -35,7 +35,7 @@ trait Bench {
 struct Real(Cluster);
 
 fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> Etcd {
-    standby(cluster.client_endpoints(), Session::new(credentials))
+    standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
 fn ours() -> Option<Credentials> {
@@ -495,17 +495,17 @@ async fn a_user_of_a_certificate_is_let_in_while_users_change() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).no_fsync();
     let cluster = cluster.secured(Login::Certificates).start().await?;
     let files = cluster.security().context("secured")?.issue(SYNCER)?;
-    let tls = Tls::load(Settings {
+    let tls = Tls::load(TlsSettings {
         pair: Some(Pair {
             cert: files.cert,
             key: files.key,
         }),
         trusted_ca: Some(cluster.security().context("secured")?.ca_file().into()),
-        ..Settings::new(Link::Standby)
+        ..TlsSettings::new(Link::Standby)
     })?;
     let mut standby = standby(
         cluster.client_endpoints(),
-        Session::new(None).over(Some(tls)),
+        AuthSession::new(None).over(Some(tls)),
     );
     let mut auth = cluster.client().await?.auth_client();
     let changing = async {
@@ -577,7 +577,7 @@ async fn a_standby_half_upgraded_from_3_4_takes_no_hashes() -> Result<()> {
     wait_takes_hashes(&cluster, false).await?;
     cluster.restart_as(0, Version::V3_5).await?;
     let first = vec![cluster.client_endpoints()[0].clone()];
-    let mut upgraded = standby(first, Session::new(None));
+    let mut upgraded = standby(first, AuthSession::new(None));
     ensure!(!upgraded.takes_hashes().await?, "one member is of 3.4");
     cluster.restart_as(1, Version::V3_5).await?;
     wait_takes_hashes(&cluster, true).await

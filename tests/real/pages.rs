@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use etcd_client::{Client, Txn, TxnOp};
 use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::replica::standby::Pages;
 
 use crate::harness::{Cluster, Version, standby};
@@ -25,7 +25,7 @@ async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Resul
 
 /// Reads all of it, and counts; no page may fail, as whoever reads begins anew then.
 async fn read_all(cluster: &Cluster) -> Result<usize> {
-    let mut standby = standby(cluster.client_endpoints(), Session::new(None));
+    let mut standby = standby(cluster.client_endpoints(), AuthSession::new(None));
     let mut pages = Pages::new(KeyRange::prefix(&Bytes::from_static(b"p/")));
     let mut found = 0;
     loop {

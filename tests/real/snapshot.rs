@@ -10,7 +10,9 @@ use etcd_client::{
     LeaseGrantOptions, Permission, PutOptions, RoleRevokePermissionOptions, Txn, TxnOp,
     UserAddOptions,
 };
-use etcd_syncer::pipeline::resolve::{DigestKey, Login, Password, PrimaryState, Rules, Settings};
+use etcd_syncer::pipeline::resolve::{
+    DigestKey, Login, Password, PrimaryState, ResolverSettings, Rules,
+};
 use etcd_syncer::snapshot::{
     Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
 };
@@ -287,7 +289,7 @@ fn assert_release(contents: &Contents, answers: &Answers, version: Version) {
 
 fn assert_state(contents: &Contents, file: &DbFile, answers: &Answers) -> Result<PrimaryState> {
     let key = DigestKey::new(&[9; 32]);
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: key.clone(),
         lease_ttl_min: 2,
         rules: Rules::of(etcd_syncer::pipeline::resolve::Version::new(3, 6, 14))?,

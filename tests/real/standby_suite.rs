@@ -7,13 +7,13 @@ use bytes::Bytes;
 use etcd_client::{Client, DeleteOptions, GetOptions};
 use etcd_syncer::etcd::ids::{ClusterId, LeaseId, Revision};
 use etcd_syncer::etcd::range::KeyRange;
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
 use etcd_syncer::replica::standby::{
-    Answer, Etcd, Failure, Guard, Link, Standby, Stored, Transaction,
+    Etcd, Failure, Guard, Link, Standby, Stored, Transaction, TxnAnswer,
 };
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
@@ -60,7 +60,7 @@ impl Bench for Real {
     type Standby = Etcd;
 
     fn standby_for(&self, scope: Scope) -> Etcd {
-        let mut standby = standby(self.cluster.client_endpoints(), Session::new(None));
+        let mut standby = standby(self.cluster.client_endpoints(), AuthSession::new(None));
         standby.set_scope("test", &scope);
         standby
     }
@@ -197,10 +197,10 @@ pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> 
 }
 
 /// The guard of the next transaction.
-pub(crate) fn applied(answer: Result<Answer, Failure>) -> Result<Guard> {
+pub(crate) fn applied(answer: Result<TxnAnswer, Failure>) -> Result<Guard> {
     match answer? {
-        Answer::Applied(revision) => Ok(Guard::WrittenAt(revision)),
-        Answer::GuardFailed => anyhow::bail!("the guard failed"),
+        TxnAnswer::Applied(revision) => Ok(Guard::WrittenAt(revision)),
+        TxnAnswer::GuardFailed => anyhow::bail!("the guard failed"),
     }
 }
 
@@ -209,7 +209,7 @@ pub(crate) async fn refused<B: Bench>(
     bench: &B,
     standby: &mut B::Standby,
     transaction: &Transaction,
-) -> Result<Result<Answer, Failure>> {
+) -> Result<Result<TxnAnswer, Failure>> {
     let before = bench.contents().await?;
     let revision = standby.about().await?.revision;
     let answer = standby.write(transaction).await;
@@ -224,7 +224,7 @@ async fn fails_guard<B: Bench>(
     transaction: &Transaction,
 ) -> Result<()> {
     let answer = refused(bench, standby, transaction).await?;
-    ensure!(answer == Ok(Answer::GuardFailed), "{answer:?}");
+    ensure!(answer == Ok(TxnAnswer::GuardFailed), "{answer:?}");
     Ok(())
 }
 
@@ -305,7 +305,7 @@ async fn tells_an_empty_standby(bench: &impl Bench) -> Result<()> {
             applied(standby.write(&claim).await).with_context(|| format!("{shown}"))?;
         } else {
             let answer = refused(bench, &mut standby, &claim).await?;
-            ensure!(answer == Ok(Answer::GuardFailed), "{shown}: {answer:?}");
+            ensure!(answer == Ok(TxnAnswer::GuardFailed), "{shown}: {answer:?}");
         }
     }
     Ok(())
@@ -525,7 +525,7 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
             bench.put(&checkpoint_key(), b"theirs").await?;
         } else {
             let answer = standby.write(&chain(guard, 7)).await?;
-            ensure!(answer == Answer::Applied(before + 8), "{answer:?}");
+            ensure!(answer == TxnAnswer::Applied(before + 8), "{answer:?}");
             let keys = bench.contents().await?;
             for number in 1..=8 {
                 let (_, modified, version) = keys[format!("k{number}").as_bytes()];

@@ -16,10 +16,10 @@ use futures_util::future::join_all;
 use itertools::Itertools as _;
 
 use crate::attach::primary::PATIENCE;
-use crate::client::{Cluster, Options, Role};
+use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::peer::flags::Flags;
 
 /// etcd's own defaults.
@@ -31,7 +31,7 @@ const OVERHEAD_BYTES: u64 = 512 << 10;
 const TRIED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(super) struct RequestLimits {
     pub(super) name: String,
     /// Its `--max-request-bytes`.
     pub(super) request_bytes: u64,
@@ -43,8 +43,8 @@ pub(super) struct Limits {
 pub(super) async fn of(
     members: &[Member],
     endpoints: &[String],
-    session: &Session,
-) -> (Vec<Limits>, Vec<String>) {
+    session: &AuthSession,
+) -> (Vec<RequestLimits>, Vec<String>) {
     let mut urls: Vec<&String> = endpoints.iter().collect();
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     urls.extend(theirs.filter(|url| !endpoints.contains(url)));
@@ -70,8 +70,8 @@ struct Greeted {
     quota_bytes: Option<u64>,
 }
 
-async fn greet(url: &str, session: &Session) -> Option<(MemberId, Greeted)> {
-    let options = Options {
+async fn greet(url: &str, session: &AuthSession) -> Option<(MemberId, Greeted)> {
+    let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints: vec![url.to_owned()],
         timeout: PATIENCE,
@@ -89,14 +89,14 @@ async fn greet(url: &str, session: &Session) -> Option<(MemberId, Greeted)> {
     Some((MemberId(status.header()?.member_id()), greeted))
 }
 
-async fn ask(greeted: &Greeted, name: &str) -> Option<Limits> {
+async fn ask(greeted: &Greeted, name: &str) -> Option<RequestLimits> {
     let member = &greeted.member;
     let flags = Flags::fetch(member.session().tls(), member.endpoint(), PATIENCE).await;
     let flags = flags.unwrap_or_default();
     let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
     let quota = flags.number("quota-backend-bytes");
     let quota = quota.filter(|quota| *quota > 0).unwrap_or(QUOTA_BYTES);
-    Some(Limits {
+    Some(RequestLimits {
         name: name.to_owned(),
         request_bytes: longest(member, told).await?,
         quota_bytes: greeted.quota_bytes.unwrap_or(quota),

@@ -11,7 +11,7 @@ use super::shown;
 use crate::etcd::ids::RaftIndex;
 use crate::learner::Membership;
 use crate::pipeline::entry::{self, Committed};
-use crate::pipeline::resolve::{Outcome, Resolved};
+use crate::pipeline::resolve::{EntryOutcome, Resolved};
 use crate::replay::offline::{self, Effects};
 
 /// Which entries are printed, and how.
@@ -118,7 +118,7 @@ impl<'a, W: Write> Lines<'a, W> {
         match effects.apply(entry) {
             Ok(resolved) => {
                 line.insert("effect".to_owned(), effect(&resolved));
-                if let Outcome::None(reason) = resolved.outcome {
+                if let EntryOutcome::None(reason) = resolved.outcome {
                     line.insert("no_effect".to_owned(), reason.into());
                 }
                 if resolved.disagreement.is_some() {
@@ -191,7 +191,7 @@ impl<'a, W: Write> Lines<'a, W> {
 
 /// The effect of an entry; null if it had none.
 fn effect(resolved: &Resolved) -> Value {
-    if matches!(resolved.outcome, Outcome::None(_)) {
+    if matches!(resolved.outcome, EntryOutcome::None(_)) {
         return Value::Null;
     }
     let mut shown = Fields::new();

@@ -13,7 +13,7 @@ use crate::etcd::version::Version;
 use crate::etcd::wal::{self, Directory, Wal, WalEnd};
 use crate::learner::{Membership, conf_state_to_raft};
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::replay::offline::{self, Compared, Effects, committed};
 use crate::snapshot;
@@ -108,7 +108,7 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
     for entry in wal.all_entries() {
         compared.look_at(&committed(entry.map_err(Stop::input)?));
     }
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         rules,
@@ -140,7 +140,7 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
 
 fn from_database(
     path: &Path,
-    mut settings: Settings,
+    mut settings: ResolverSettings,
     compared: Compared,
 ) -> Result<Effects, String> {
     let Opened { file, contents, .. } = Opened::read(path, false)?;

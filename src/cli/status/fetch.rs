@@ -8,7 +8,7 @@ use super::Args;
 use crate::exit::{Exit, Fatal};
 use crate::status::Page;
 use crate::tls::http::{HttpCall, HttpError};
-use crate::tls::{Link, Pair, Settings, Tls};
+use crate::tls::{Link, Pair, Tls, TlsSettings};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -34,14 +34,14 @@ pub(super) async fn fetch(args: &Args, address: &str) -> Result<(Bytes, Page), F
 
 async fn ask(args: &Args, address: &str) -> anyhow::Result<Bytes> {
     let tls = match &args.cacert {
-        Some(cacert) => Some(Tls::load(Settings {
+        Some(cacert) => Some(Tls::load(TlsSettings {
             pair: args
                 .cert
                 .clone()
                 .zip(args.key.clone())
                 .map(|(cert, key)| Pair { cert, key }),
             trusted_ca: Some(cacert.clone()),
-            ..Settings::new(Link::Status)
+            ..TlsSettings::new(Link::Status)
         })?),
         None => None,
     };

@@ -22,14 +22,14 @@ pub(super) struct Stream {
     pub(super) lag_revisions: Option<i64>,
     /// Why there is no such figure.
     pub(super) lag_unknown: Option<String>,
-    pub(super) writer: Option<Writer>,
+    pub(super) writer: Option<WriterStatus>,
     /// Why the writer could not be asked.
     pub(super) writer_unknown: Option<String>,
 }
 
 /// The answer of the process that holds the lock.
 #[derive(Serialize)]
-pub(super) struct Writer {
+pub(super) struct WriterStatus {
     pub(super) url: String,
     pub(super) not_in_sync: Option<String>,
     pub(super) lag_entries: Option<u64>,

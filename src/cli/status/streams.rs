@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
 
-use super::overview::{Overview, Stream, Writer};
+use super::overview::{Overview, Stream, WriterStatus};
 use super::{Args, fetch};
 use crate::client::{About, Cluster, Failure, Role};
 use crate::config;
@@ -85,7 +85,11 @@ fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> R
 
 /// Looks for the process with the lock: at `--listen-status`, and at that port of each replica's
 /// host.
-async fn ask_writer(args: &Args, stream: &StoredStream, standby: &str) -> Result<Writer, String> {
+async fn ask_writer(
+    args: &Args,
+    stream: &StoredStream,
+    standby: &str,
+) -> Result<WriterStatus, String> {
     if !stream.is_locked {
         return Err("no process holds the lock".to_owned());
     }
@@ -110,7 +114,7 @@ async fn ask_writer(args: &Args, stream: &StoredStream, standby: &str) -> Result
             ));
         }
         let lag = page.lag.filter(|lag| lag.unknown.is_none());
-        Ok(Writer {
+        Ok(WriterStatus {
             url: canonical(&page.url),
             not_in_sync: page.not_in_sync,
             lag_entries: lag.map(|lag| lag.entries),

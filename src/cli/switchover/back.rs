@@ -9,7 +9,7 @@ use crate::cli::report;
 use crate::client::aloud;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::switchover::back::{Found, Options, Report, Surplus};
+use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
 use crate::switchover::steps::{Done, Steps};
 
 /// Keys that are shown of each kind; `--json` has all.
@@ -22,7 +22,7 @@ pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
         let message = "--primary-endpoints is missing: the cluster that clients use now";
         Fatal::new(Exit::Usage, message)
     };
-    let options = Options {
+    let options = RejoinOptions {
         standby: args.standby.check()?,
         primary: primary.ok_or_else(missing)?,
         stream: args.stream.name,
@@ -65,7 +65,7 @@ pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn describe(found: &Found, out: &mut impl Write) -> io::Result<()> {
+fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
     let (old, new) = (found.old, found.new);
     writeln!(
         out,
@@ -120,7 +120,7 @@ fn describe(found: &Found, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is the standby of {} now, at index {}, revision {}.",

@@ -4,9 +4,9 @@ use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
 use crate::etcd::plural::counted;
-use crate::switchover::{Answer, Known, Remains, Report};
+use crate::switchover::{Assessment, PromotionReport, Remains, SurveyAnswer};
 
-pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
     // That of a watch cannot be compared with the members'.
     let index = match checkpoint.is_watched() {
@@ -59,7 +59,7 @@ pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
 
 /// Describes the entries that the standby lacks, and whether they are recovered or lost.
 pub(super) fn describe_missing(
-    known: &Known,
+    known: &Assessment,
     remains: &Remains,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -80,7 +80,7 @@ pub(super) fn describe_missing(
         )?;
     }
     describe_backlog(known, out)?;
-    let keeps_out = |answer: &Answer| answer.status.is_none();
+    let keeps_out = |answer: &SurveyAnswer| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
         Some(0) if known.checkpoint.is_watched() => {
@@ -114,7 +114,7 @@ pub(super) fn describe_missing(
     }
 }
 
-fn describe_backlog(known: &Known, out: &mut impl Write) -> io::Result<()> {
+fn describe_backlog(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     if let Some(backlog) = known.backlog() {
         writeln!(
             out,
@@ -145,7 +145,7 @@ fn ago(time: u64) -> String {
     format!("{} ago", humantime::format_duration(age))
 }
 
-pub(super) fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
@@ -216,7 +216,7 @@ pub(super) fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     print_clients(report, out)
 }
 
-fn print_clients(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print_clients(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "\nWhat clients must do:")?;
     for line in report.clients.lines() {
         writeln!(out, "- {line}")?;

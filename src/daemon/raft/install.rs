@@ -3,7 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
-use super::stream::{Session, Source};
+use super::stream::{LearnerChannels, StreamContext};
 use super::{App, unfinished};
 use crate::config::OnNewHistory;
 use crate::daemon::data_dir::copy_file;
@@ -17,7 +17,7 @@ use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
 use crate::status::Phase;
 use crate::switchover::fetch_target;
-use crate::watch::Primary;
+use crate::watch::WatchedPrimary;
 
 impl App {
     /// Gives a standby that a watch wrote its place in the raft log. No revision tells its index,
@@ -36,7 +36,7 @@ impl App {
         let what = "fetching a snapshot, to go on from the checkpoint of a watch";
         tracing::info!("{what}");
         self.turn.contacting(what);
-        let watched = Primary::meet(primary, &config.replica.scope).await?;
+        let watched = WatchedPrimary::meet(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
         let file = copy_file(&config.data_dir).map_err(|error| {
@@ -53,7 +53,7 @@ impl App {
 
     /// Waits for a snapshot, as the standby is between two states of the primary, or `resync` asked
     /// for one.
-    pub(super) async fn await_snapshot(&self, source: &mut Source) -> Option<Delivery> {
+    pub(super) async fn await_snapshot(&self, source: &mut LearnerChannels) -> Option<Delivery> {
         tracing::warn!(
             "waiting for a snapshot of the primary, to be compared with the standby. A leader \
              sends one when its log no longer reaches back to the checkpoint; to get one at once, \
@@ -70,10 +70,10 @@ impl App {
     /// Installs a snapshot. Ends early if the learner does.
     pub(super) async fn install(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         replica: &mut Replica<Etcd>,
         (database, at): (Arc<SpoolFile>, Cut),
-        source: &mut Source,
+        source: &mut LearnerChannels,
     ) -> Result<ControlFlow<Option<Halt>>, Fatal> {
         self.turn.board.phase.send_replace(Phase::Installing(None));
         let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<Vec<_>>();

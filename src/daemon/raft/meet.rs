@@ -14,7 +14,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::commands::{Commands, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::exit::{Exit, Fatal};
 use crate::learner::LearnerEnd;
 use crate::peer::join::{self, Enrollment, Lookup};
@@ -180,7 +180,7 @@ pub(super) async fn reached(config: &Config, members: &[Member]) -> Reached {
         reached.endpoints = urls.cloned().collect();
     }
     let session = known.map(|known| known.session.clone());
-    let session = session.unwrap_or_else(|| Session::new(None));
+    let session = session.unwrap_or_else(|| AuthSession::new(None));
     let members = Members::new(reached.endpoints.clone(), &session);
     reached.user = members.want_user().await.then(|| "root".to_owned());
     reached

@@ -31,7 +31,7 @@ use crate::pipeline::resolve::Rules;
 use crate::status::Joined;
 use release::{Asking, Release};
 pub use spared::until_spared;
-use stream::Session;
+use stream::StreamContext;
 pub(super) use turn::Learning;
 
 /// A learner that holds the lock.
@@ -74,7 +74,7 @@ impl App {
             tokio::spawn(watching)
         });
         let (judge_in, judge) = watch::channel(Ok(Judge::Seen(release.seen())));
-        let mut session = Session {
+        let mut session = StreamContext {
             us: member,
             judge,
             capture: None,

@@ -1,7 +1,7 @@
 //! Captures committed entries on their way to the standby, where that is asked for.
 
 use super::App;
-use super::stream::Session;
+use super::stream::StreamContext;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::ConfState;
 use crate::etcd::wal::{Metadata, Snapshot};
@@ -14,7 +14,7 @@ impl App {
     /// Captures the entries after a checkpoint.
     pub(super) fn start_capture(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
         let Some(path) = &self.turn.config.capture else {
@@ -36,7 +36,7 @@ impl App {
         Ok(())
     }
 
-    pub(super) async fn record(&self, session: &mut Session, entries: &[CommittedEntry]) {
+    pub(super) async fn record(&self, session: &mut StreamContext, entries: &[CommittedEntry]) {
         if let Some(capture) = &mut session.capture {
             // The lowest release of the primary's voters, by whose rules entries are read.
             let release = self.transport.versions().map(|versions| versions.server);

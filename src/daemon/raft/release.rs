@@ -14,7 +14,7 @@ use crate::learner;
 use crate::peer::Transport;
 use crate::peer::join::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
-use crate::pipeline::{Answer, Judge, Seen, Span, Started};
+use crate::pipeline::{Judge, ReleaseAnswer, Seen, Span, Started};
 
 /// The primary's release when we joined.
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +120,7 @@ fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
 
 impl Asking {
     /// Asks until there is an answer that counts.
-    async fn ask(mut self, member: MemberId, started: Started) -> Answer {
+    async fn ask(mut self, member: MemberId, started: Started) -> ReleaseAnswer {
         // Only a leader can tell the commit index from before the question.
         let heard = self.learner.wait_for(|view| view.leader.is_some()).await;
         let _stopped = heard.map(drop);
@@ -132,7 +132,7 @@ impl Asking {
             let runs = self.transport.release_of(member).await;
             let is_gone = runs.is_none() && began.elapsed() > PATIENCE;
             if runs.is_some() && runs == last || is_gone && !started.is_logged {
-                return Answer {
+                return ReleaseAnswer {
                     member,
                     runs,
                     asked_at,

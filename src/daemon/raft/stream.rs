@@ -24,7 +24,7 @@ use crate::replica::{self, Replica, state_file};
 use crate::status::Phase;
 
 /// The values that stay the same for the life of the process.
-pub(super) struct Session {
+pub(super) struct StreamContext {
     pub(super) us: MemberId,
     pub(super) judge: watch::Receiver<Result<Judge, UnknownVersion>>,
     /// Records the entries, once the first one is due.
@@ -39,7 +39,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// The learner's end of the way to the standby.
-pub(super) struct Source {
+pub(super) struct LearnerChannels {
     pub(super) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(super) durable: watch::Sender<RaftIndex>,
 }
@@ -47,7 +47,7 @@ pub(super) struct Source {
 impl App {
     pub(super) async fn stream(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         mut replica: Replica<Etcd>,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Exit, Fatal> {
@@ -85,10 +85,10 @@ impl App {
 
     fn learner(
         &self,
-        session: &Session,
+        session: &StreamContext,
         checkpoint: &Checkpoint,
         inbox: mpsc::Receiver<Inbound>,
-    ) -> Result<(Learner, Source), Fatal> {
+    ) -> Result<(Learner, LearnerChannels), Fatal> {
         let (deliveries_in, deliveries) = mpsc::unbounded_channel();
         let (durable, durable_out) = watch::channel(checkpoint.index);
         let channels = learner::Channels {
@@ -111,7 +111,7 @@ impl App {
             let following = learner.follow(cut);
             following.map_err(|error| Fatal::new(Exit::Failed, error))?;
         }
-        let source = Source {
+        let source = LearnerChannels {
             deliveries,
             durable,
         };
@@ -121,9 +121,9 @@ impl App {
     /// Brings everything that is delivered to the standby; a halt if it cannot go on.
     async fn replicate(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         replica: &mut Replica<Etcd>,
-        source: &mut Source,
+        source: &mut LearnerChannels,
     ) -> Result<Option<Halt>, Fatal> {
         loop {
             let delivery = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
@@ -156,9 +156,9 @@ impl App {
     /// Applies entries until something else is delivered, or the end.
     async fn follow(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         replica: &mut Replica<Etcd>,
-        source: &mut Source,
+        source: &mut LearnerChannels,
     ) -> Result<ControlFlow<Option<Halt>, Delivery>, Fatal> {
         self.start_capture(session, replica.checkpoint())?;
         let (entries_in, entries) = mpsc::unbounded_channel();
@@ -218,7 +218,7 @@ impl App {
     /// Passes entries on until something else is delivered.
     async fn forward(
         &self,
-        session: &mut Session,
+        session: &mut StreamContext,
         deliveries: &mut mpsc::UnboundedReceiver<Delivery>,
         entries: mpsc::UnboundedSender<Vec<CommittedEntry>>,
     ) -> Option<Delivery> {

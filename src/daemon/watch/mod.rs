@@ -17,13 +17,13 @@ use crate::config::{Client, OnNewHistory, Watching};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Fatal, Halt};
-use crate::ledger::checkpoint::{self, Source};
+use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{self, Judge};
 use crate::replica::standby::Etcd;
 use crate::replica::{End, Input, Replica, Revisions, state_file};
 use crate::status::Phase;
-use crate::watch::{Follower, Interruption, Mirror, Primary, Reader, Users, adopt, target};
+use crate::watch::{Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ enum Ending {
 
 struct Stream<'a> {
     turn: &'a Turn,
-    primary: Primary,
+    primary: WatchedPrimary,
     options: Watching,
     hurry: Arc<Notify>,
 }
@@ -62,7 +62,7 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             return Ok(Exit::Ok);
         };
         let was_raft =
-            replica.checkpoint().source == Source::Raft && replica.checkpoint().index.0 > 0;
+            replica.checkpoint().source == RecordedSource::Raft && replica.checkpoint().index.0 > 0;
         let ending = tokio::select! {
             ending = Box::pin(stream.replicate(&mut replica)) => ending,
             never = Box::pin(stream.primary.keep_contact()) => match never {},
@@ -96,13 +96,13 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
 }
 
 /// Waits until the primary answers and lets us read.
-async fn meet(turn: &Turn, client: &Client) -> Primary {
+async fn meet(turn: &Turn, client: &Client) -> WatchedPrimary {
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     turn.board
         .phase
         .send_replace(Phase::Joining("asking the primary".to_owned()));
     loop {
-        let why = match Primary::meet(client, &turn.config.replica.scope).await {
+        let why = match WatchedPrimary::meet(client, &turn.config.replica.scope).await {
             Ok(primary) => return primary,
             Err(why) => why,
         };
@@ -149,7 +149,7 @@ impl Stream<'_> {
         loop {
             let began = Instant::now();
             replica.checkpoint_mut().source =
-                Source::Watch(self.primary.progress.borrow().index_lead);
+                RecordedSource::Watch(self.primary.progress.borrow().index_lead);
             let why = match replica.checkpoint().phase == checkpoint::Phase::Streaming {
                 true => Box::pin(self.follow(replica, reader, &mut users)).await?,
                 false => "a comparison was asked for, or not finished".to_owned(),

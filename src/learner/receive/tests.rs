@@ -34,7 +34,7 @@ fn what_is_not_durable_is_counted_by_index() {
 
 #[test]
 fn what_contradicts_itself_is_counted_and_changes_nothing() {
-    let node = Node::new(US, Cut::default(), []).unwrap();
+    let node = RaftNode::new(US, Cut::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let entry = |(index, term)| Entry {
         index,
@@ -181,7 +181,7 @@ struct World {
 
 impl World {
     fn new(last: u64, limit_bytes: usize) -> Self {
-        let node = Node::new(US, Cut::default(), []).unwrap();
+        let node = RaftNode::new(US, Cut::default(), []).unwrap();
         Self {
             leader: Leader::new(last),
             buffer: ReceiveBuffer::new(node, limit_bytes),
@@ -286,7 +286,7 @@ fn a_message_larger_than_the_limit_still_passes_alone() {
 /// the leader, which hears of the entry only once it is durable, must be told of the gap.
 #[test]
 fn a_gap_behind_an_uncommitted_entry_is_told() {
-    let node = Node::new(US, Cut::default(), []).unwrap();
+    let node = RaftNode::new(US, Cut::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let now = Instant::now();
     let mut leader = Leader::new(6);

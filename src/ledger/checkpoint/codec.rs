@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 
-use super::{Basis, Checkpoint, Deletion, Merged, Phase, Place, Promotion, Source};
+use super::{Basis, Checkpoint, Deletion, LedgerExtent, Merged, Phase, Promotion, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -173,11 +173,11 @@ impl Checkpoint {
             other => return Err(CheckpointError::Phase(other)),
         };
         let merged = decode_merged(&record);
-        let ledger = Place::decode(&record.ledger.ok_or(CheckpointError::Bytes)?)?;
+        let ledger = LedgerExtent::decode(&record.ledger.ok_or(CheckpointError::Bytes)?)?;
         let members = record.members.ok_or(CheckpointError::Bytes)?;
         let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
         Ok(Self {
-            source: Source::decode(record.source),
+            source: RecordedSource::decode(record.source),
             primary: ClusterId(record.primary_cluster_id),
             member: MemberId(record.member_id),
             index: RaftIndex(record.index),

@@ -5,7 +5,7 @@ use crate::ledger::checkpoint::Holder;
 
 fn checkpoint() -> Checkpoint {
     Checkpoint {
-        source: Source::Watch(Some(-7)),
+        source: RecordedSource::Watch(Some(-7)),
         primary: ClusterId(u64::MAX),
         member: MemberId(2),
         index: RaftIndex(3),
@@ -17,7 +17,7 @@ fn checkpoint() -> Checkpoint {
         phase: Phase::Streaming,
         writer: 6,
         batch: 7,
-        ledger: Place {
+        ledger: LedgerExtent {
             generation: 8,
             base_chunks: 9,
             first_journal: 10,

@@ -8,7 +8,7 @@ const NUMBER_MAX: u64 = 1 << 55;
 
 /// Which records of the ledger count.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LedgerExtent {
     /// Of the base.
     pub generation: u64,
     /// How many records the base has, numbered from 0.
@@ -21,7 +21,7 @@ pub struct Place {
     pub digest_key: [u8; 32],
 }
 
-impl Place {
+impl LedgerExtent {
     #[must_use]
     pub fn empty(digest_key: [u8; 32]) -> Self {
         Self {

@@ -16,7 +16,7 @@ pub struct Promotion {
     pub checkpoint: Checkpoint,
     /// When that was, in seconds since 1970.
     pub time: u64,
-    pub step: Step,
+    pub step: PromotionStep,
     /// The standby's revision then, or an earlier one after the stream's last write.
     pub fenced_at: i64,
     /// Our user since then; empty without auth.
@@ -33,7 +33,7 @@ pub struct Promotion {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum PromotionStep {
     /// No process of the stream writes any more.
     Fenced,
     /// Every lease of the primary exists, with its own TTL.
@@ -44,11 +44,11 @@ pub enum Step {
     Open,
 }
 
-const STEPS: [(u32, Step); 4] = [
-    (1, Step::Fenced),
-    (2, Step::Granted),
-    (3, Step::Attached),
-    (4, Step::Open),
+const STEPS: [(u32, PromotionStep); 4] = [
+    (1, PromotionStep::Fenced),
+    (2, PromotionStep::Granted),
+    (3, PromotionStep::Attached),
+    (4, PromotionStep::Open),
 ];
 
 impl Promotion {
@@ -64,7 +64,7 @@ impl Promotion {
 
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.step == Step::Open
+        self.step == PromotionStep::Open
     }
 
     #[must_use]

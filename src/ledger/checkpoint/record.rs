@@ -3,16 +3,16 @@
 
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, Merged, Place, Source};
+use super::{Deletion, Holder, LedgerExtent, Merged, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::Span;
-use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::scope::Prefixes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    pub source: Source,
+    pub source: RecordedSource,
     pub primary: ClusterId,
     /// Our member in it.
     pub member: MemberId,
@@ -35,7 +35,7 @@ pub struct Checkpoint {
     /// Number of the batch among those of that writer, from 1; 0 for the first contact.
     pub batch: u64,
     /// Where the primary's state at the index is kept.
-    pub ledger: Place,
+    pub ledger: LedgerExtent,
     /// Set while keys of the standby may still have leases, as an older version gave them. The
     /// lease named here may have ended there already, with its keys.
     pub detaching: Option<LeaseId>,
@@ -115,7 +115,7 @@ impl Checkpoint {
     #[must_use]
     pub fn beginning(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
-            source: Source::Raft,
+            source: RecordedSource::Raft,
             primary,
             member: MemberId(0),
             index: RaftIndex(0),
@@ -127,7 +127,7 @@ impl Checkpoint {
             phase: Phase::Streaming,
             writer: 0,
             batch: 0,
-            ledger: Place::empty(digest_key),
+            ledger: LedgerExtent::empty(digest_key),
             detaching: None,
             scope,
             time: 0,
@@ -147,7 +147,7 @@ impl Checkpoint {
 
     #[must_use]
     pub fn is_watched(&self) -> bool {
-        matches!(self.source, Source::Watch(_))
+        matches!(self.source, RecordedSource::Watch(_))
     }
 
     /// Revisions up to a later one; 0 for an earlier one.
@@ -161,8 +161,8 @@ impl Checkpoint {
         let revisions = self.distance_to(revision);
         let covered = match self.source {
             _ if self.is_by_content() => self.backlog,
-            Source::Raft => index.0.saturating_sub(self.index.0),
-            Source::Watch(_) | Source::ZooKeeper(_) => revisions,
+            RecordedSource::Raft => index.0.saturating_sub(self.index.0),
+            RecordedSource::Watch(_) | RecordedSource::ZooKeeper(_) => revisions,
         };
         self.backlog = revisions + self.backlog.saturating_sub(covered);
     }
@@ -170,28 +170,30 @@ impl Checkpoint {
     /// Moves it past an update.
     pub fn advance(&mut self, update: &Update) {
         self.backlog = self.backlog.saturating_sub(match update.origin {
-            Origin::Entry(..) => 1,
-            Origin::History | Origin::Installed(_) => self.distance_to(update.position.revision),
-            Origin::Difference | Origin::Correction => 0,
+            UpdateOrigin::Entry(..) => 1,
+            UpdateOrigin::History | UpdateOrigin::Installed(_) => {
+                self.distance_to(update.position.revision)
+            }
+            UpdateOrigin::Difference | UpdateOrigin::Correction => 0,
         });
         match update.origin {
-            Origin::Entry(term, fingerprint) => {
+            UpdateOrigin::Entry(term, fingerprint) => {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
             }
-            Origin::Installed(term) => {
+            UpdateOrigin::Installed(term) => {
                 // A snapshot with a term is a place in the raft log again.
                 if term > Term(0) {
-                    self.source = Source::Raft;
+                    self.source = RecordedSource::Raft;
                 }
                 (self.term, self.fingerprint) = (term, None);
                 (self.phase, self.releases) = (Phase::Streaming, None);
             }
-            Origin::History => {
+            UpdateOrigin::History => {
                 self.revision = update.position.revision;
                 return self.install_by(Basis::Revisions);
             }
-            Origin::Difference => return self.install_by(Basis::Ledger),
-            Origin::Correction => return,
+            UpdateOrigin::Difference => return self.install_by(Basis::Ledger),
+            UpdateOrigin::Correction => return,
         }
         self.index = update.position.index;
         self.revision = update.position.revision;
@@ -297,9 +299,9 @@ mod tests {
             held.backlog = 9_000;
             held.expect_snapshot(RaftIndex(index), Revision(revision));
             for (origin, revision) in [
-                (Origin::History, 5),
-                (Origin::Difference, revision),
-                (Origin::Installed(Term(1)), revision),
+                (UpdateOrigin::History, 5),
+                (UpdateOrigin::Difference, revision),
+                (UpdateOrigin::Installed(Term(1)), revision),
             ] {
                 let position = Position {
                     revision: Revision(revision),

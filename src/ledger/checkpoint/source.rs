@@ -6,14 +6,14 @@ use crate::etcd::pb::checkpointpb::{self, checkpoint};
 /// Only for `Raft` is the checkpoint's index one of the primary's log. Other sources count their
 /// updates with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum RecordedSource {
     Raft,
     /// With a lower bound of the primary's raft index less its revision.
     Watch(Option<i64>),
     ZooKeeper(Mark),
 }
 
-impl Source {
+impl RecordedSource {
     pub(super) fn encode(&self) -> Option<checkpoint::Source> {
         match self {
             Self::Raft => None,

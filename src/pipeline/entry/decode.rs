@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::error::{EntryError, Problem};
+use super::error::{DecodeProblem, EntryError};
 use super::{Committed, Entry, Header, LeftOut, Op};
 use crate::etcd::pb::{etcdpb, raftpb};
 use crate::etcd::schema::{self, Schema, SchemaError};
@@ -37,7 +37,7 @@ pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
     })
 }
 
-fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), Problem> {
+fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), DecodeProblem> {
     let data = &committed.data;
     let op = match committed.kind {
         ENTRY_NORMAL if data.is_empty() => Op::Empty,
@@ -45,7 +45,7 @@ fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), Proble
         ENTRY_NORMAL => return decode_request(data),
         ENTRY_CONF_CHANGE => decode_conf_change(committed)?,
         kind => {
-            return Err(Problem::EntryType {
+            return Err(DecodeProblem::EntryType {
                 kind,
                 name: if kind == ENTRY_CONF_CHANGE_V2 {
                     "conf change v2"
@@ -58,29 +58,29 @@ fn decode_payload(committed: &Committed) -> Result<(Header, Op, LeftOut), Proble
     Ok((Header::default(), op, LeftOut::default()))
 }
 
-fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), Problem> {
+fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> {
     schema.check(name, data).map_err(|finding| found(&finding))
 }
 
-fn found(finding: &SchemaError) -> Problem {
-    Problem::Content {
+fn found(finding: &SchemaError) -> DecodeProblem {
+    DecodeProblem::Content {
         finding: finding.to_string(),
     }
 }
 
-fn undecodable(what: &str, error: &prost::DecodeError) -> Problem {
-    Problem::Content {
+fn undecodable(what: &str, error: &prost::DecodeError) -> DecodeProblem {
+    DecodeProblem::Content {
         finding: format!("{what} cannot be decoded: {error}"),
     }
 }
 
-fn decode_conf_change(committed: &Committed) -> Result<Op, Problem> {
+fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
     // Releases up to 3.6 write zeros out, so the length says nothing here.
     check(&schema::RAFTPB_CONFCHANGE, "conf change", &committed.data)?;
     let change = raftpb::ConfChange::decode(committed.data.clone())
         .map_err(|error| undecodable("the conf change", &error))?;
     if change.r#type > CONF_CHANGE_TYPE_LAST {
-        return Err(Problem::ConfChangeType(change.r#type));
+        return Err(DecodeProblem::ConfChangeType(change.r#type));
     }
     Ok(Op::ConfChange(change))
 }
@@ -99,7 +99,7 @@ fn is_v2(data: &[u8]) -> bool {
     }
 }
 
-fn decode_v2(data: &Bytes) -> Result<Op, Problem> {
+fn decode_v2(data: &Bytes) -> Result<Op, DecodeProblem> {
     check(&schema::ETCDPB_V2REQUEST, "v2 request", data)?;
     let request = etcdpb::V2Request::decode(data.clone())
         .map_err(|error| undecodable("the v2 request", &error))?;
@@ -111,7 +111,7 @@ fn decode_v2(data: &Bytes) -> Result<Op, Problem> {
     })
 }
 
-fn decode_request(data: &Bytes) -> Result<(Header, Op, LeftOut), Problem> {
+fn decode_request(data: &Bytes) -> Result<(Header, Op, LeftOut), DecodeProblem> {
     let (sifted, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
         .sift("request", data)
         .map_err(|finding| found(&finding))?;
@@ -119,7 +119,7 @@ fn decode_request(data: &Bytes) -> Result<(Header, Op, LeftOut), Problem> {
     let mut request = etcdpb::InternalRaftRequest::decode(data.clone())
         .map_err(|error| undecodable("the request", &error))?;
     if request.encoded_len() != data.len() {
-        return Err(Problem::NotCanonical {
+        return Err(DecodeProblem::NotCanonical {
             message: "the request",
             given_bytes: data.len(),
             encoded_bytes: request.encoded_len(),
@@ -137,17 +137,17 @@ fn decode_request(data: &Bytes) -> Result<(Header, Op, LeftOut), Problem> {
     };
     let op = the_one(requests(request))?;
     if header.id == 0 {
-        return Err(Problem::NoId { kind: op.kind() });
+        return Err(DecodeProblem::NoId { kind: op.kind() });
     }
     Ok((header, op, left_out))
 }
 
-fn the_one(mut found: Vec<Op>) -> Result<Op, Problem> {
+fn the_one(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
     if found.len() > 1 {
         let kinds = found.iter().map(Op::kind).collect();
-        return Err(Problem::SeveralRequests { kinds });
+        return Err(DecodeProblem::SeveralRequests { kinds });
     }
-    found.pop().ok_or(Problem::NoRequest)
+    found.pop().ok_or(DecodeProblem::NoRequest)
 }
 
 /// Every request that is set; an entry has exactly one.

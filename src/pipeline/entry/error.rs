@@ -9,11 +9,11 @@ use crate::etcd::ids::RaftIndex;
 #[error("decode entry {index}: {problem}")]
 pub struct EntryError {
     pub index: RaftIndex,
-    pub problem: Problem,
+    pub problem: DecodeProblem,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum DecodeProblem {
     /// The raft entry type is neither normal nor conf change.
     #[error(
         "entry type {kind} ({name}) is not known; \

@@ -11,7 +11,7 @@ mod tests;
 
 pub use crate::etcd::schema::LeftOut;
 pub use decode::decode;
-pub use error::{EntryError, Problem};
+pub use error::{DecodeProblem, EntryError};
 pub use op::{Entry, Header, Op};
 
 use bytes::Bytes;

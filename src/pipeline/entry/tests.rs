@@ -19,7 +19,7 @@ fn committed(kind: u32, data: impl Into<Bytes>) -> Committed {
     }
 }
 
-fn problem(kind: u32, data: impl Into<Bytes>) -> Problem {
+fn problem(kind: u32, data: impl Into<Bytes>) -> DecodeProblem {
     let error = decode(&committed(kind, data)).expect_err("is refused");
     assert_eq!(error.index, RaftIndex(1042));
     error.problem
@@ -430,11 +430,11 @@ fn v2_requests_are_told_apart() {
 
 #[test]
 fn what_only_looks_like_v2_is_refused() {
-    let content = |finding: &str| Problem::Content {
+    let content = |finding: &str| DecodeProblem::Content {
         finding: finding.into(),
     };
     let method = problem(0, v2_entry("PATCH", "/0/version", "3.4.0"));
-    assert!(matches!(method, Problem::Content { .. }), "{method}");
+    assert!(matches!(method, DecodeProblem::Content { .. }), "{method}");
     let unknown = [v2_entry("PUT", "/0/version", "3.4.0"), vec![0x90, 1, 0]].concat();
     assert_eq!(
         problem(0, unknown),
@@ -449,7 +449,7 @@ fn a_wrapped_v2_request_is_refused() {
     bytes.extend_from_slice(&inner);
     assert_eq!(
         problem(0, bytes),
-        Problem::Content {
+        DecodeProblem::Content {
             finding: "unknown field 2 in request".into()
         }
     );
@@ -459,14 +459,14 @@ fn a_wrapped_v2_request_is_refused() {
 fn entry_types_beyond_conf_change_are_refused_by_name() {
     assert_eq!(
         problem(2, ""),
-        Problem::EntryType {
+        DecodeProblem::EntryType {
             kind: 2,
             name: "conf change v2"
         }
     );
     assert_eq!(
         problem(3, ""),
-        Problem::EntryType {
+        DecodeProblem::EntryType {
             kind: 3,
             name: "no raft type"
         }
@@ -488,10 +488,10 @@ fn conf_changes_are_read_with_and_without_zeros() {
             })
         );
     }
-    assert_eq!(problem(1, vec![0x10, 4]), Problem::ConfChangeType(4));
+    assert_eq!(problem(1, vec![0x10, 4]), DecodeProblem::ConfChangeType(4));
     assert_eq!(
         problem(1, vec![0x28, 4]),
-        Problem::Content {
+        DecodeProblem::Content {
             finding: "unknown field 5 in conf change".into()
         }
     );
@@ -501,7 +501,7 @@ fn conf_changes_are_read_with_and_without_zeros() {
 fn exactly_one_request_with_an_id_is_accepted() {
     assert_eq!(
         problem(0, with_header(Request::default()).encode_to_vec()),
-        Problem::NoRequest
+        DecodeProblem::NoRequest
     );
     let two = with_header(Request {
         put: Some(etcdpb::PutRequest::default()),
@@ -510,7 +510,7 @@ fn exactly_one_request_with_an_id_is_accepted() {
     });
     assert_eq!(
         problem(0, two.encode_to_vec()),
-        Problem::SeveralRequests {
+        DecodeProblem::SeveralRequests {
             kinds: vec!["put", "auth_status"]
         }
     );
@@ -520,7 +520,7 @@ fn exactly_one_request_with_an_id_is_accepted() {
     };
     assert_eq!(
         problem(0, nameless.encode_to_vec()),
-        Problem::NoId { kind: "put" }
+        DecodeProblem::NoId { kind: "put" }
     );
     let old_style = Request { id: 4, ..nameless };
     let entry = decode(&committed(0, old_style.encode_to_vec())).unwrap();
@@ -530,7 +530,7 @@ fn exactly_one_request_with_an_id_is_accepted() {
 #[test]
 fn what_no_client_can_have_written_is_refused() {
     let finding = |bytes: &[u8]| match problem(0, bytes.to_vec()) {
-        Problem::Content { finding } => finding,
+        DecodeProblem::Content { finding } => finding,
         other => panic!("{other:?}"),
     };
     let (put, _) = &every_request()[1];
@@ -612,7 +612,7 @@ fn what_etcd_would_not_write_is_refused() {
     let twice = [vec![0x22, 0x03, 0x0a, 0x01, b'a'], put.encode_to_vec()].concat();
     assert_eq!(
         problem(0, twice.clone()),
-        Problem::NotCanonical {
+        DecodeProblem::NotCanonical {
             message: "the request",
             given_bytes: twice.len(),
             encoded_bytes: twice.len() - 5,
@@ -626,7 +626,7 @@ fn nesting_has_a_limit() {
     assert!(decode(&committed(0, nested(deepest).encode_to_vec())).is_ok());
     assert_eq!(
         problem(0, nested(deepest + 1).encode_to_vec()),
-        Problem::Content {
+        DecodeProblem::Content {
             finding: schema::SchemaError::TooDeep.to_string()
         }
     );

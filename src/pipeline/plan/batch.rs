@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Origin, Size, Update, Write};
+use super::{Size, Update, UpdateOrigin, Write};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::Span;
@@ -91,14 +91,14 @@ impl Batch {
     pub fn needs_revision(&self) -> Option<Revision> {
         let last = self.revision()?;
         let is_needed = match self.updates.last()?.origin {
-            Origin::Entry(..) if !self.merges_leased => {
+            UpdateOrigin::Entry(..) if !self.merges_leased => {
                 let updates = self.updates.iter().rev();
                 let maker = updates.take_while(|update| update.position.revision == last);
                 let mut rows = maker.flat_map(|update| update.change.puts.values());
                 rows.any(|row| row.meta.created == last && row.meta.lease != LeaseId(0))
             }
-            Origin::Entry(..) | Origin::Correction => false,
-            Origin::History | Origin::Difference | Origin::Installed(_) => true,
+            UpdateOrigin::Entry(..) | UpdateOrigin::Correction => false,
+            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Installed(_) => true,
         };
         is_needed.then_some(last)
     }
@@ -106,7 +106,7 @@ impl Batch {
     /// # Panics
     /// If an entry does not follow the last one.
     pub fn add(&mut self, update: Update) {
-        if let (Some(last), Origin::Entry(..)) = (self.updates.last(), update.origin) {
+        if let (Some(last), UpdateOrigin::Entry(..)) = (self.updates.last(), update.origin) {
             let (last, next) = (last.position, update.position);
             let follows = next.index == last.index.next() && next.revision >= last.revision;
             assert!(follows, "{next:?} follows {last:?}");

@@ -19,7 +19,7 @@ mod write;
 pub use batch::Batch;
 pub use compaction::{CompactionPolicy, Milestones};
 pub use nest::{Nested, capacity, enough_txn_ops, list_max, nest};
-pub use update::{Origin, Update};
+pub use update::{Update, UpdateOrigin};
 pub use write::{Put, Size, Write};
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::pipeline::scope::Scope;
 
 /// The limits of one transaction of the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct BatchLimits {
     /// Operations in a batch, beside the checkpoint. A single larger revision still goes alone.
     pub batch_ops_max: usize,
     /// Bytes of the operations in a batch and of its journal. A single larger revision still goes
@@ -41,7 +41,7 @@ pub struct Limits {
 
 /// The policy for a batch that touches a key for the second time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum History {
+pub enum HistoryMode {
     /// End the batch there, so that the standby shows each state of each key.
     Keep,
     /// Write only the last state.
@@ -64,7 +64,7 @@ pub struct TooLarge {
 
 #[derive(Debug)]
 pub struct Planner {
-    limits: Limits,
+    limits: BatchLimits,
     /// Operations that one transaction can carry beside the checkpoint and the journal.
     capacity: usize,
     scope: Arc<Scope>,
@@ -75,11 +75,11 @@ pub struct Planner {
 
 impl Planner {
     #[must_use]
-    pub fn new(limits: Limits, scope: Arc<Scope>) -> Self {
+    pub fn new(limits: BatchLimits, scope: Arc<Scope>) -> Self {
         let capacity = capacity(list_max(limits.txn_ops_max));
         Self {
             capacity,
-            limits: Limits {
+            limits: BatchLimits {
                 batch_ops_max: limits.batch_ops_max.min(capacity),
                 ..limits
             },
@@ -100,7 +100,11 @@ impl Planner {
     }
 
     /// Adds the next entry to the open batch, or returns it if the batch must go first.
-    pub fn push(&mut self, update: Update, history: History) -> Result<Option<Update>, TooLarge> {
+    pub fn push(
+        &mut self,
+        update: Update,
+        history: HistoryMode,
+    ) -> Result<Option<Update>, TooLarge> {
         let ops = update.change.writes(&self.scope).count();
         // Deletes alone need not go by a transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
@@ -120,7 +124,7 @@ impl Planner {
     }
 
     /// True if the open batch must be written before this entry.
-    fn goes_first(&self, update: &Update, history: History) -> bool {
+    fn goes_first(&self, update: &Update, history: HistoryMode) -> bool {
         let (open, change, revision) = (&self.open, &update.change, update.position.revision);
         let Some(last) = open.revision() else {
             return false;
@@ -140,7 +144,7 @@ impl Planner {
         }
         let Size { ops, bytes } = open.size_with(change);
         let is_full = ops > self.limits.batch_ops_max || bytes > self.limits.batch_bytes_max;
-        let hides = history == History::Keep && open.hides_a_state(change);
+        let hides = history == HistoryMode::Keep && open.hides_a_state(change);
         let is_apart = if change.has_users() {
             open.size().ops > 0
         } else {

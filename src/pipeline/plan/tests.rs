@@ -13,7 +13,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Alarms, AuthChange, Change, Digest, KeyMeta, Position, Row, Value};
 use crate::pipeline::scope;
 
-const LIMITS: Limits = Limits {
+const LIMITS: BatchLimits = BatchLimits {
     batch_ops_max: 6,
     batch_bytes_max: 10_000,
     txn_ops_max: 128,
@@ -77,11 +77,11 @@ fn update(index: u64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Update {
         revision,
         ..Position::START
     };
-    let origin = Origin::Entry(Term(1), Fingerprint(0));
+    let origin = UpdateOrigin::Entry(Term(1), Fingerprint(0));
     Update::new(origin, position, change(revision.0, puts, deletes))
 }
 
-fn push(planner: &mut Planner, update: Update, history: History) -> bool {
+fn push(planner: &mut Planner, update: Update, history: HistoryMode) -> bool {
     planner.push(update, history).unwrap().is_none()
 }
 
@@ -102,27 +102,27 @@ fn a_key_touched_twice_ends_the_batch_or_keeps_its_last_state() {
         assert!(push(
             &mut planner,
             update(1, vec![put("a", "1")], vec![]),
-            History::Keep
+            HistoryMode::Keep
         ));
-        assert!(!push(&mut planner, second.clone(), History::Keep));
-        assert!(push(&mut planner, second, History::Last));
+        assert!(!push(&mut planner, second.clone(), HistoryMode::Keep));
+        assert!(push(&mut planner, second, HistoryMode::Last));
         assert_eq!(planner.take().map(|batch| batch.size().ops), Some(1));
     }
     let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
         update(1, vec![], vec![range("a", "c")]),
-        History::Keep,
+        HistoryMode::Keep,
     );
     assert!(!push(
         &mut planner,
         update(2, vec![put("b", "1")], vec![]),
-        History::Keep
+        HistoryMode::Keep
     ));
     assert!(push(
         &mut planner,
         update(2, vec![put("d", "1")], vec![]),
-        History::Keep
+        HistoryMode::Keep
     ));
 }
 
@@ -139,14 +139,14 @@ fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
             "0" => update(index, vec![], vec![]),
             _ => update(index, vec![put(name, "")], vec![]),
         };
-        if let Some(back) = planner.push(update, History::Last).unwrap() {
+        if let Some(back) = planner.push(update, HistoryMode::Last).unwrap() {
             ends.extend(
                 planner
                     .take()
                     .and_then(|batch| Some(batch.updates().last()?.position.index.0)),
             );
             planner.align(Some(Revision(end)), merges_leased);
-            assert!(push(&mut planner, back, History::Last));
+            assert!(push(&mut planner, back, HistoryMode::Last));
         }
     }
     let last = planner.take().unwrap();
@@ -181,12 +181,12 @@ fn a_put_into_a_deleted_range_parts_it() {
     push(
         &mut planner,
         update(1, vec![], vec![range("a", "z")]),
-        History::Last,
+        HistoryMode::Last,
     );
     push(
         &mut planner,
         update(2, vec![put("m", "1")], vec![]),
-        History::Last,
+        HistoryMode::Last,
     );
     assert_eq!(
         writes(&mut planner),
@@ -204,12 +204,12 @@ fn a_kept_value_is_the_one_from_the_same_batch_if_it_has_one() {
     push(
         &mut planner,
         update(1, vec![put("a", "1")], vec![]),
-        History::Last,
+        HistoryMode::Last,
     );
     push(
         &mut planner,
         update(2, vec![kept("a", 7), kept("b", 8)], vec![]),
-        History::Last,
+        HistoryMode::Last,
     );
     assert_eq!(
         writes(&mut planner),
@@ -287,10 +287,10 @@ fn only_the_last_part_of_a_split_update_moves_the_checkpoint() {
             .split_first()
             .is_none()
     );
-    let origin = Origin::Installed(Term(1));
+    let origin = UpdateOrigin::Installed(Term(1));
     let mut second = Batch::new(&Arc::default(), [Update { origin, ..entry }]);
     let first = second.split_first().unwrap();
-    assert_eq!(first.updates()[0].origin, Origin::Difference);
+    assert_eq!(first.updates()[0].origin, UpdateOrigin::Difference);
     assert_eq!(second.updates()[0].origin, origin);
     assert!(second.updates()[0].is_merged);
 }
@@ -304,16 +304,16 @@ fn limits_end_a_batch_but_never_split_an_entry() {
             .collect()
     };
     assert!(
-        push(&mut planner, update(1, many(10), vec![]), History::Last),
+        push(&mut planner, update(1, many(10), vec![]), HistoryMode::Last),
         "alone it goes"
     );
     assert!(!push(
         &mut planner,
         update(2, vec![put("a", "1")], vec![]),
-        History::Last
+        HistoryMode::Last
     ));
     assert!(
-        push(&mut planner, update(2, vec![], vec![]), History::Last),
+        push(&mut planner, update(2, vec![], vec![]), HistoryMode::Last),
         "nothing to carry"
     );
     assert_eq!(planner.take().unwrap().updates().len(), 2);
@@ -321,30 +321,34 @@ fn limits_end_a_batch_but_never_split_an_entry() {
     assert!(push(
         &mut planner,
         update(3, vec![put("a", &heavy)], vec![]),
-        History::Last
+        HistoryMode::Last
     ));
     assert!(!push(
         &mut planner,
         update(4, vec![put("b", "1")], vec![]),
-        History::Last
+        HistoryMode::Last
     ));
     assert!(planner.take().is_some() && planner.take().is_none());
 }
 
 #[test]
 fn what_can_never_fit_names_the_flag() {
-    let limits = Limits {
+    let limits = BatchLimits {
         batch_ops_max: 1_000,
         txn_ops_max: 3,
         ..LIMITS
     };
     let puts = (0..20).map(|n| put(&n.to_string(), "v")).collect();
     let mut planner = Planner::new(limits, Arc::default());
-    assert!(push(&mut planner, update(6, vec![], vec![]), History::Last));
-    let back = planner.push(update(7, puts, vec![]), History::Last);
+    assert!(push(
+        &mut planner,
+        update(6, vec![], vec![]),
+        HistoryMode::Last
+    ));
+    let back = planner.push(update(7, puts, vec![]), HistoryMode::Last);
     let back = back.unwrap().expect("what waits goes first");
     assert_eq!(planner.take().unwrap().updates().len(), 1);
-    let error = planner.push(back, History::Last).unwrap_err();
+    let error = planner.push(back, HistoryMode::Last).unwrap_err();
     assert_eq!(
         (error.index, error.ops, error.capacity),
         (RaftIndex(7), 20, capacity(list_max(3)))
@@ -454,7 +458,7 @@ proptest! {
         keep in any::<bool>(),
         split in any::<bool>(),
     ) {
-        let history = if keep { History::Keep } else { History::Last };
+        let history = if keep { HistoryMode::Keep } else { HistoryMode::Last };
         let strangers = strangers(&scope);
         let (mut expected, mut standby) = (Model::new(), strangers.clone());
         let mut planner = Planner::new(LIMITS, Arc::new(scope.clone()));

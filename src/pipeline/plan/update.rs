@@ -8,7 +8,7 @@ use crate::pipeline::resolve::{Change, Position};
 
 #[derive(Clone, Debug)]
 pub struct Update {
-    pub origin: Origin,
+    pub origin: UpdateOrigin,
     /// The index and the revisions after the change.
     pub position: Position,
     pub change: Change,
@@ -22,7 +22,7 @@ pub struct Update {
 
 /// Says how far an update moves the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum UpdateOrigin {
     /// The next entry of a log; never split. A source without a raft log numbers its updates
     /// itself, one by one, in term 0.
     Entry(Term, Fingerprint),
@@ -38,7 +38,7 @@ pub enum Origin {
 
 impl Update {
     #[must_use]
-    pub fn new(origin: Origin, position: Position, change: Change) -> Self {
+    pub fn new(origin: UpdateOrigin, position: Position, change: Change) -> Self {
         Self {
             origin,
             position,
@@ -52,9 +52,11 @@ impl Update {
     /// Removes the first half, and returns it.
     pub(super) fn split_first(&mut self) -> Option<Self> {
         let origin = match self.origin {
-            Origin::Entry(..) => return None,
-            Origin::History | Origin::Difference | Origin::Installed(_) => Origin::Difference,
-            Origin::Correction => Origin::Correction,
+            UpdateOrigin::Entry(..) => return None,
+            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Installed(_) => {
+                UpdateOrigin::Difference
+            }
+            UpdateOrigin::Correction => UpdateOrigin::Correction,
         };
         let second = self.change.split_off()?;
         let first = std::mem::replace(&mut self.change, second);

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::class::READ_ONLY;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::rules::Rules;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
@@ -166,7 +166,7 @@ impl Alarms {
         &self,
         rules: &Rules,
         request: &AlarmRequest,
-    ) -> Result<Result<AlarmChange, &'static str>, Problem> {
+    ) -> Result<Result<AlarmChange, &'static str>, ResolveProblem> {
         let member = MemberId(request.member_id);
         let kind = request.alarm;
         let is_raised = self.raised.contains(&(member, kind));
@@ -174,7 +174,7 @@ impl Alarms {
             GET => Ok(Err(READ_ONLY)),
             ACTIVATE if kind == NONE && rules.alarm_none_ignored => Ok(Err("alarm of no type")),
             ACTIVATE if is_raised => Ok(Err("alarm is raised already")),
-            ACTIVATE if kind == NONE && member == MemberId(0) => Err(Problem::Poison(
+            ACTIVATE if kind == NONE && member == MemberId(0) => Err(ResolveProblem::Poison(
                 "an alarm of no type is raised for no member",
             )),
             ACTIVATE
@@ -182,7 +182,9 @@ impl Alarms {
                     && ![NO_SPACE, CORRUPT].contains(&kind)
                     && !self.is_raised(kind) =>
             {
-                Err(Problem::Poison("an alarm of an undefined type is raised"))
+                Err(ResolveProblem::Poison(
+                    "an alarm of an undefined type is raised",
+                ))
             }
             ACTIVATE => Ok(Ok(AlarmChange::Raised { member, kind })),
             CLEAR if !is_raised => Ok(Err("alarm is not raised")),

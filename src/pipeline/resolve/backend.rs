@@ -4,10 +4,10 @@ use super::change::Change;
 use super::class::{Class, READ_ONLY};
 use super::digest::Values;
 use super::effect::{Decision, Effect};
-use super::error::{Problem, ShownKey};
+use super::error::{ResolveProblem, ShownKey};
 use super::state::PrimaryState;
-use super::txn::{self, Planned, View};
-use super::write::Writer;
+use super::txn::{self, Applier, Planned};
+use super::write::EntryWriter;
 use super::{auth, lease};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::etcdpb;
@@ -18,8 +18,8 @@ pub(super) fn decide(
     state: &PrimaryState,
     values: &Values,
     request: Class<'_>,
-    view: View,
-) -> Result<Decision, Problem> {
+    view: Applier,
+) -> Result<Decision, ResolveProblem> {
     let rules = &state.settings.rules;
     match request {
         Class::Put(put) => decide_put(state, put),
@@ -57,7 +57,7 @@ fn decide_grant(state: &PrimaryState, grant: &etcdpb::LeaseGrantRequest) -> Deci
     }
 }
 
-fn decide_revoke(state: &PrimaryState, id: LeaseId) -> Result<Decision, Problem> {
+fn decide_revoke(state: &PrimaryState, id: LeaseId) -> Result<Decision, ResolveProblem> {
     if state.lease(id).is_none() {
         return Ok(Decision::Nothing("lease not found"));
     }
@@ -65,11 +65,11 @@ fn decide_revoke(state: &PrimaryState, id: LeaseId) -> Result<Decision, Problem>
     Ok(Decision::Effect(Effect::Revoke(id, deletes)))
 }
 
-fn decide_put(state: &PrimaryState, put: &etcdpb::PutRequest) -> Result<Decision, Problem> {
+fn decide_put(state: &PrimaryState, put: &etcdpb::PutRequest) -> Result<Decision, ResolveProblem> {
     if let Some(reason) = txn::put_refusal(state, put) {
         return Ok(Decision::Nothing(reason));
     }
-    let mut writer = Writer::new(state)?;
+    let mut writer = EntryWriter::new(state)?;
     writer.put(put)?;
     Ok(written(writer.finish()))
 }
@@ -77,8 +77,8 @@ fn decide_put(state: &PrimaryState, put: &etcdpb::PutRequest) -> Result<Decision
 fn decide_delete(
     state: &PrimaryState,
     delete: &etcdpb::DeleteRangeRequest,
-) -> Result<Decision, Problem> {
-    let mut writer = Writer::new(state)?;
+) -> Result<Decision, ResolveProblem> {
+    let mut writer = EntryWriter::new(state)?;
     if let Some(range) = KeyRange::of_request(&delete.key, &delete.range_end) {
         writer.delete(range);
     }
@@ -89,8 +89,8 @@ fn decide_txn(
     state: &PrimaryState,
     values: &Values,
     txn: &etcdpb::TxnRequest,
-    view: View,
-) -> Result<Decision, Problem> {
+    view: Applier,
+) -> Result<Decision, ResolveProblem> {
     let plan = match txn::plan(state, values, txn)? {
         Planned::Plan(plan) => plan,
         Planned::Needs(keys) => return Ok(Decision::Needs(keys)),
@@ -110,7 +110,7 @@ fn written(write: Option<Change>) -> Decision {
 fn decide_compaction(
     state: &PrimaryState,
     compaction: &etcdpb::CompactionRequest,
-) -> Result<Decision, Problem> {
+) -> Result<Decision, ResolveProblem> {
     let revision = Revision(compaction.revision);
     if revision <= state.position.compact_revision {
         return Ok(Decision::Nothing("compacted already"));
@@ -121,7 +121,7 @@ fn decide_compaction(
     let lost = state.reput_at(revision);
     match lost.filter(|_| state.settings.rules.compaction_loses_reputs) {
         None => Ok(Decision::Effect(Effect::Compact(revision))),
-        Some((keys, first)) => Err(Problem::CompactionLosesKeys {
+        Some((keys, first)) => Err(ResolveProblem::CompactionLosesKeys {
             revision,
             keys,
             first: ShownKey(first),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::digest::{Digest, Values};
-use super::error::{Problem, ShownKey};
+use super::error::{ResolveProblem, ShownKey};
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::pb::etcdpb::Compare;
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
@@ -29,7 +29,7 @@ pub(super) fn decide_all(
     state: &PrimaryState,
     values: &Values,
     compares: &[Compare],
-) -> Result<Verdict, Problem> {
+) -> Result<Verdict, ResolveProblem> {
     let mut needed = BTreeSet::new();
     for compare in compares {
         match decide(state, values, compare)? {
@@ -45,7 +45,11 @@ pub(super) fn decide_all(
     })
 }
 
-fn decide(state: &PrimaryState, values: &Values, compare: &Compare) -> Result<Verdict, Problem> {
+fn decide(
+    state: &PrimaryState,
+    values: &Values,
+    compare: &Compare,
+) -> Result<Verdict, ResolveProblem> {
     let target = Target::of(state, compare);
     let range = KeyRange::of_request(&compare.key, &compare.range_end);
     let mut found = range
@@ -101,11 +105,11 @@ fn fetched<'v>(
     values: &'v Values,
     key: &[u8],
     meta: &KeyMeta,
-) -> Result<Option<&'v Bytes>, Problem> {
+) -> Result<Option<&'v Bytes>, ResolveProblem> {
     match values.of(key) {
         None => Ok(None),
         Some(Some(value)) if state.digest_key().digest(value) == meta.digest => Ok(Some(value)),
-        Some(_) => Err(Problem::StandbyDiffers {
+        Some(_) => Err(ResolveProblem::StandbyDiffers {
             key: ShownKey(Bytes::copy_from_slice(key)),
         }),
     }

@@ -8,11 +8,11 @@ use super::backend;
 use super::class::Class;
 use super::digest::Values;
 use super::effect::Decision;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::guard::Guard;
 use super::resolved::{Cause, Disagreement};
 use super::state::PrimaryState;
-use super::txn::View;
+use super::txn::Applier;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::pipeline::entry::Entry;
 
@@ -28,7 +28,7 @@ pub(super) fn decide(
     state: &mut PrimaryState,
     values: &Values,
     entry: &Entry,
-) -> Result<Decided, Problem> {
+) -> Result<Decided, ResolveProblem> {
     let mut decided = decide_by_rules(state, values, entry);
     let Some((one, others)) = state.releases.take() else {
         return decided;
@@ -50,7 +50,7 @@ pub(super) fn decide(
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
             _ => {
                 let other = *other;
-                decided = Err(Problem::ReleasesDiffer { one, other });
+                decided = Err(ResolveProblem::ReleasesDiffer { one, other });
                 break;
             }
         };
@@ -90,7 +90,7 @@ pub(super) fn decide_by_rules(
     state: &PrimaryState,
     values: &Values,
     entry: &Entry,
-) -> Result<Decided, Problem> {
+) -> Result<Decided, ResolveProblem> {
     if entry.left_out.fields && !state.settings.rules.unknown_fields_ignored {
         return Err(FIELD_UNKNOWN);
     }
@@ -158,10 +158,10 @@ fn decide_one(
     state: &PrimaryState,
     values: &Values,
     entry: &Entry,
-    view: View,
+    view: Applier,
     layers: Layers,
     root: Option<bool>,
-) -> Result<Decision, Problem> {
+) -> Result<Decision, ResolveProblem> {
     let request = Class::of(&entry.op);
     let guard = Guard {
         state,
@@ -189,8 +189,8 @@ fn sets_text(request: Class<'_>) -> bool {
 
 /// Whose views of an entry count.
 struct Views {
-    reference: View,
-    other: Option<View>,
+    reference: Applier,
+    other: Option<Applier>,
     /// True if most voters have the reference view.
     is_decidable: bool,
 }
@@ -199,14 +199,14 @@ fn views(state: &PrimaryState, request: Class<'_>) -> Views {
     let is_stripped = state.settings.rules.others_drop_ranges && has_top_level_range(request);
     if !is_stripped {
         return Views {
-            reference: View::Proposer,
+            reference: Applier::Proposer,
             other: None,
             is_decidable: true,
         };
     }
     let (reference, other) = match state.settings.voters {
-        1 => (View::Proposer, View::Others),
-        _ => (View::Others, View::Proposer),
+        1 => (Applier::Proposer, Applier::Others),
+        _ => (Applier::Others, Applier::Proposer),
     };
     Views {
         reference,
@@ -247,18 +247,20 @@ fn disagree(cause: Cause, one: &Decision, other: &Decision) -> Disagreement {
     Disagreement { cause, keys }
 }
 
-const FIELD_UNKNOWN: Problem = Problem::Undecided(
+const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided(
     "it has a field that the primary's release may know and this version of etcd-syncer does not: \
      upgrade etcd-syncer",
 );
-const NO_TEXT: Problem = Problem::Undecided(
+const NO_TEXT: ResolveProblem = ResolveProblem::Undecided(
     "the name or the password that it sets is not UTF-8 text, which not every etcd takes: delete that \
      user or role on the primary",
 );
-const NO_LAYERS: Problem = Problem::Undecided("no layers of checks are known");
-const LAYERS_UNKNOWN: Problem =
-    Problem::MembersDisagree("alarms are raised (clear them first) and members may have started");
-const RECORD_UNKNOWN: Problem =
-    Problem::MembersDisagree("the requester lost role root, which etcd 3.5 may not notice at once");
-const VIEW_UNKNOWN: Problem =
-    Problem::MembersDisagree("a range in the txn is looked at by its proposer only");
+const NO_LAYERS: ResolveProblem = ResolveProblem::Undecided("no layers of checks are known");
+const LAYERS_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
+    "alarms are raised (clear them first) and members may have started",
+);
+const RECORD_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
+    "the requester lost role root, which etcd 3.5 may not notice at once",
+);
+const VIEW_UNKNOWN: ResolveProblem =
+    ResolveProblem::MembersDisagree("a range in the txn is looked at by its proposer only");

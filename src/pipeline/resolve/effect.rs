@@ -8,7 +8,7 @@ use super::alarm::AlarmChange;
 use super::auth::AuthChange;
 use super::change::Change;
 use super::class::CLUSTER_INFORMATION;
-use super::resolved::Outcome;
+use super::resolved::EntryOutcome;
 use super::state::PrimaryState;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
@@ -74,7 +74,7 @@ impl Effect {
     }
 
     /// Applies the effect to the state, and returns the change.
-    pub(super) fn apply(self, state: &mut PrimaryState) -> (Outcome, Change) {
+    pub(super) fn apply(self, state: &mut PrimaryState) -> (EntryOutcome, Change) {
         match &self {
             Self::Auth(update) if !update.users.is_empty() => {
                 state.former.note_users(&state.auth, &update.users);
@@ -91,7 +91,7 @@ impl Effect {
         if self.write().is_some() {
             state.position.revision.0 += 1;
         }
-        let (mut outcome, mut change) = (Outcome::Effect, Change::default());
+        let (mut outcome, mut change) = (EntryOutcome::Effect, Change::default());
         match self {
             Self::Write(write) => change = write,
             Self::Compact(revision) => state.compact(revision),
@@ -104,7 +104,7 @@ impl Effect {
                 for (id, remaining) in left {
                     state.set_remaining(id, remaining);
                 }
-                outcome = Outcome::None("only the remaining time of leases");
+                outcome = EntryOutcome::None("only the remaining time of leases");
             }
             Self::Auth(auth) => {
                 // `state.apply` would reset the former records, too.
@@ -115,7 +115,7 @@ impl Effect {
             Self::Alarm(alarm) => state.alarms.apply(alarm),
             Self::MemberStarted => {
                 state.alarms.member_started();
-                outcome = Outcome::None(CLUSTER_INFORMATION);
+                outcome = EntryOutcome::None(CLUSTER_INFORMATION);
             }
         }
         state.apply(&change);

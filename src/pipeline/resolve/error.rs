@@ -13,19 +13,19 @@ use crate::etcd::version::Version;
 pub struct ResolveError {
     pub index: RaftIndex,
     pub kind: &'static str,
-    pub problem: Problem,
+    pub problem: ResolveProblem,
 }
 
 impl ResolveError {
     /// True if it is not known which release applied the entry.
     #[must_use]
     pub fn is_about_releases(&self) -> bool {
-        matches!(self.problem, Problem::ReleasesDiffer { .. })
+        matches!(self.problem, ResolveProblem::ReleasesDiffer { .. })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum ResolveProblem {
     #[error("entry {expected} comes next; start the stream again from its checkpoint")]
     OutOfOrder { expected: RaftIndex },
     /// An entry on which the primary's own members crash.

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use super::alarm::Layers;
 use super::auth::{Access, Refusal, Right};
 use super::class::Class;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::state::PrimaryState;
-use super::txn::View;
+use super::txn::Applier;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::pipeline::entry::Header;
 
 /// The verdict of a check; the outer error means that it cannot tell.
-type Checked = Result<Result<(), Refusal>, Problem>;
+type Checked = Result<Result<(), Refusal>, ResolveProblem>;
 
 /// Ends a check with its refusal, if it is one.
 macro_rules! pass {
@@ -33,7 +33,7 @@ pub(super) struct Guard<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
     pub(super) layers: Layers,
-    pub(super) view: View,
+    pub(super) view: Applier,
     /// Whether the requester has role root, if members see an older record.
     pub(super) root: Option<bool>,
 }
@@ -131,7 +131,7 @@ impl Guard<'_> {
     }
 
     /// Looks at both branches, whichever will run.
-    fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: View) -> Checked {
+    fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: Applier) -> Checked {
         for compare in &txn.compare {
             pass!(access.keys(&compare.key, &compare.range_end, Right::Read)?);
         }
@@ -141,9 +141,9 @@ impl Guard<'_> {
         Ok(Ok(()))
     }
 
-    fn permit_op(&self, access: Access<'_>, op: &RequestOp, view: View) -> Checked {
+    fn permit_op(&self, access: Access<'_>, op: &RequestOp, view: Applier) -> Checked {
         match &op.request {
-            Some(Request::RequestRange(range)) if view == View::Proposer => {
+            Some(Request::RequestRange(range)) if view == Applier::Proposer => {
                 access.keys(&range.key, &range.range_end, Right::Read)
             }
             Some(Request::RequestRange(_)) => Ok(Ok(())),
@@ -154,7 +154,7 @@ impl Guard<'_> {
             Some(Request::RequestDeleteRange(delete)) => permit_delete(access, delete),
             // Below the top level no member drops a Range.
             Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
-                self.permit_txn(access, inner, View::Proposer)
+                self.permit_txn(access, inner, Applier::Proposer)
             }
             Some(Request::RequestTxn(_)) | None => Ok(Ok(())),
         }

@@ -1,9 +1,9 @@
 //! The effects of lease requests.
 
 use super::change::Change;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::state::{Lease, PrimaryState};
-use super::write::Writer;
+use super::write::EntryWriter;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::LeaseGrantRequest;
 
@@ -31,8 +31,8 @@ pub(super) fn granted_ttl(state: &PrimaryState, request: &LeaseGrantRequest) -> 
 }
 
 /// The deletes of the keys attached to a lease; None if there are none.
-pub(super) fn deletes(state: &PrimaryState, id: LeaseId) -> Result<Option<Change>, Problem> {
-    let mut writer = Writer::new(state)?;
+pub(super) fn deletes(state: &PrimaryState, id: LeaseId) -> Result<Option<Change>, ResolveProblem> {
+    let mut writer = EntryWriter::new(state)?;
     let attached = state.lease(id).into_iter().flat_map(Lease::keys);
     for range in state.ranges_of(attached).iter() {
         writer.delete(range.clone());

@@ -51,11 +51,11 @@ pub use auth::{
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use doubt::{Evidence, Settled};
-pub use error::{Problem, ResolveError, ShownKey};
-pub use resolved::{Cause, Disagreement, Outcome, Resolved};
+pub use error::{ResolveError, ResolveProblem, ShownKey};
+pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub(in crate::pipeline) use rules::{LAST_KNOWN, known_releases};
 pub use rules::{Rules, UnknownVersion};
-pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, Settings};
+pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
 
 use bytes::Bytes;
 
@@ -99,12 +99,12 @@ impl PrimaryState {
         };
         let expected = self.position.index.next();
         if entry.index != expected {
-            return Err(failed(Problem::OutOfOrder { expected }));
+            return Err(failed(ResolveProblem::OutOfOrder { expected }));
         }
         let decided = decide(self, values, entry).map_err(failed)?;
         let before = self.told.clone().unwrap_or_else(|| self.side());
         let (outcome, mut change) = match decided.decision {
-            Decision::Nothing(reason) => (Outcome::None(reason), Change::default()),
+            Decision::Nothing(reason) => (EntryOutcome::None(reason), Change::default()),
             Decision::Effect(effect) => effect.apply(self),
             Decision::Needs(mut keys) => {
                 keys.extend(values.keys().cloned());

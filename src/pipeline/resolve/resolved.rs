@@ -13,7 +13,7 @@ pub struct Resolved {
     pub compact_revision: Revision,
     /// The kind of request, for counters and messages.
     pub kind: &'static str,
-    pub outcome: Outcome,
+    pub outcome: EntryOutcome,
     /// Every deleted range held a key, and every put has a value.
     pub change: Change,
     /// Set if some members may have done otherwise. The change is the majority's.
@@ -39,7 +39,7 @@ pub enum Cause {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum EntryOutcome {
     /// It changed keys, leases, users, roles, alarms, the revision or the compact revision. A Txn
     /// that puts a new key and deletes it again makes a revision without any change of keys.
     Effect,

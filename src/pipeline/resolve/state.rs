@@ -17,7 +17,7 @@ use crate::etcd::version::Version;
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;
 
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ResolverSettings {
     pub digest_key: DigestKey,
     /// The primary's smallest lease TTL in seconds, to which it raises smaller ones. It follows
     /// from the members' election timeout and is 2 with etcd's defaults.
@@ -88,7 +88,7 @@ impl Position {
 /// Holds no part of an entry's buffer: keys are copied.
 #[derive(Clone, Debug)]
 pub struct PrimaryState {
-    pub(super) settings: Settings,
+    pub(super) settings: ResolverSettings,
     pub(super) position: Position,
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
@@ -113,7 +113,7 @@ impl PrimaryState {
     /// A state at `position` without keys, leases, users, roles and alarms, to be filled by the
     /// `restore_` functions.
     #[must_use]
-    pub fn new(settings: Settings, position: Position) -> Self {
+    pub fn new(settings: ResolverSettings, position: Position) -> Self {
         Self {
             settings,
             position,
@@ -235,7 +235,7 @@ impl PrimaryState {
     }
 
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &ResolverSettings {
         &self.settings
     }
 
@@ -346,7 +346,7 @@ impl PrimaryState {
         }
     }
 
-    /// Moves the compact revision, and forgets the `reputs` up to it: only later ones are dangerous.
+    /// Moves the compact revision, and forgets the `reputs` up to it: only later ones can harm.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.position.compact_revision = revision;
         self.reputs = self

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::change::Change;
 use super::compare::{self, Verdict};
 use super::digest::Values;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::state::PrimaryState;
-use super::write::Writer;
+use super::write::EntryWriter;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
@@ -18,7 +18,7 @@ use crate::etcd::range::KeyRange;
 /// Which member applies an entry. Up to 3.6 the members that did not propose a Txn drop the Ranges
 /// at its top level before they check anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum View {
+pub(super) enum Applier {
     /// The member that proposed the entry.
     Proposer,
     /// Every other one.
@@ -52,7 +52,7 @@ pub(super) fn plan<'a>(
     state: &PrimaryState,
     values: &Values,
     txn: &'a TxnRequest,
-) -> Result<Planned<'a>, Problem> {
+) -> Result<Planned<'a>, ResolveProblem> {
     refuse_unset(txn)?;
     let mut steps = Vec::new();
     let mut needed = BTreeSet::new();
@@ -77,7 +77,7 @@ fn choose<'a>(
     level: Level,
     steps: &mut Vec<Step<'a>>,
     needed: &mut BTreeSet<Bytes>,
-) -> Result<(), Problem> {
+) -> Result<(), ResolveProblem> {
     let chosen = match compare::decide_all(state, values, &txn.compare)? {
         Verdict::Holds => &txn.success,
         Verdict::Fails => &txn.failure,
@@ -104,7 +104,7 @@ fn choose<'a>(
 }
 
 /// Looks through both branches at every level, since members crash before they choose.
-fn refuse_unset(txn: &TxnRequest) -> Result<(), Problem> {
+fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
             Some(Request::RequestTxn(inner)) => refuse_unset(inner)?,
@@ -119,20 +119,20 @@ fn refuse_unset(txn: &TxnRequest) -> Result<(), Problem> {
 
 impl Plan<'_> {
     /// Why a member refuses the Txn as a whole; None if it runs.
-    pub(super) fn refusal(&self, state: &PrimaryState, view: View) -> Option<&'static str> {
+    pub(super) fn refusal(&self, state: &PrimaryState, view: Applier) -> Option<&'static str> {
         self.steps.iter().find_map(|step| match step {
             Step::Put(put) => put_refusal(state, put),
             Step::Delete(_) => None,
             Step::Range {
                 is_nested: false, ..
-            } if view == View::Others => None,
+            } if view == Applier::Others => None,
             Step::Range { request, .. } => range_refusal(state, request),
         })
     }
 
     /// The writes of the Txn when it is not refused; None if there are none.
-    pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, Problem> {
-        let mut writer = Writer::new(state)?;
+    pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, ResolveProblem> {
+        let mut writer = EntryWriter::new(state)?;
         for step in &self.steps {
             match step {
                 Step::Put(put) => writer.put(put)?,
@@ -186,9 +186,9 @@ fn is_unsortable(range: &RangeRequest) -> bool {
 
 const SORT_TARGET_LAST: i32 = 4;
 
-const UNSET: Problem = Problem::Poison("a txn holds a request that is not set");
-const UNSORTABLE: Problem =
-    Problem::Poison("a nested txn holds a range with an undefined sort target");
+const UNSET: ResolveProblem = ResolveProblem::Poison("a txn holds a request that is not set");
+const UNSORTABLE: ResolveProblem =
+    ResolveProblem::Poison("a nested txn holds a range with an undefined sort target");
 
 const NO_LEASE: &str = "lease not found";
 const NO_KEY: &str = "key not found";

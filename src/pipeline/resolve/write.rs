@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::change::{Change, Row, Value};
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::etcdpb::PutRequest;
@@ -14,7 +14,7 @@ use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 
 /// Collects the writes of one entry on top of the state before it.
-pub(super) struct Writer<'a> {
+pub(super) struct EntryWriter<'a> {
     state: &'a PrimaryState,
     /// The revision that the entry makes.
     revision: Revision,
@@ -31,20 +31,20 @@ struct Written {
     reput: bool,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> EntryWriter<'a> {
     /// Starts the writes of an entry.
-    pub(super) fn new(state: &'a PrimaryState) -> Result<Self, Problem> {
+    pub(super) fn new(state: &'a PrimaryState) -> Result<Self, ResolveProblem> {
         let next = state.position.revision.0.checked_add(1);
         Ok(Self {
             state,
-            revision: Revision(next.ok_or(Problem::Overflow("the revision"))?),
+            revision: Revision(next.ok_or(ResolveProblem::Overflow("the revision"))?),
             written: BTreeMap::new(),
             deleted: RangeSet::default(),
         })
     }
 
     /// Puts a key.
-    pub(super) fn put(&mut self, request: &PutRequest) -> Result<(), Problem> {
+    pub(super) fn put(&mut self, request: &PutRequest) -> Result<(), ResolveProblem> {
         let key = &request.key;
         let earlier = self.written.get(key);
         let stored = self.state.key(key);
@@ -74,7 +74,7 @@ impl<'a> Writer<'a> {
         let meta = KeyMeta {
             created: current.map_or(self.revision, |meta| meta.created),
             modified: self.revision,
-            version: version.ok_or(Problem::Overflow("the version of a key"))?,
+            version: version.ok_or(ResolveProblem::Overflow("the version of a key"))?,
             lease,
             digest,
         };
@@ -115,7 +115,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The lease of a key that is put without naming one.
-    fn kept_lease(&self, current: &KeyMeta) -> Result<LeaseId, Problem> {
+    fn kept_lease(&self, current: &KeyMeta) -> Result<LeaseId, ResolveProblem> {
         if current.lease != LeaseId(0) && self.state.lease(current.lease).is_none() {
             return Err(LEASE_GONE);
         }
@@ -123,6 +123,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-const KEY_GONE: Problem =
-    Problem::Poison("a put keeps the value or lease of a key that the same txn deleted before");
-const LEASE_GONE: Problem = Problem::Poison("a put keeps the lease of a key whose lease is gone");
+const KEY_GONE: ResolveProblem = ResolveProblem::Poison(
+    "a put keeps the value or lease of a key that the same txn deleted before",
+);
+const LEASE_GONE: ResolveProblem =
+    ResolveProblem::Poison("a put keeps the lease of a key whose lease is gone");

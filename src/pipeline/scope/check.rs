@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::error::{Problem, ScopeError};
+use super::error::{ScopeError, ScopeProblem};
 use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
@@ -16,22 +16,22 @@ impl Prefixes {
     pub(super) fn check(&self) -> Result<(), ScopeError> {
         for (option, prefixes) in [(INCLUDE, &self.include), (EXCLUDE, &self.exclude)] {
             if prefixes.iter().any(Bytes::is_empty) {
-                return Err(Problem::Empty { option }.into());
+                return Err(ScopeProblem::Empty { option }.into());
             }
         }
         for (place, rewrite) in self.rewrite.iter().enumerate() {
             if rewrite.to.is_empty() {
                 let rewrite = rewrite.clone();
-                return Err(Problem::NoName { rewrite }.into());
+                return Err(ScopeProblem::NoName { rewrite }.into());
             }
             let mut others = self.rewrite.iter().skip(place + 1);
             if let Some(other) = others.find(|other| other.from == rewrite.from) {
-                return Err(Problem::Ambiguous(rewrite.clone(), other.clone()).into());
+                return Err(ScopeProblem::Ambiguous(rewrite.clone(), other.clone()).into());
             }
         }
         let bytes = self.bytes();
         if bytes > BYTES_MAX {
-            return Err(Problem::TooLong {
+            return Err(ScopeProblem::TooLong {
                 bytes,
                 most: BYTES_MAX,
             }
@@ -49,7 +49,7 @@ impl Prefixes {
             let region = self.mode.region(prefix).into_iter();
             let region: Vec<_> = region.flat_map(|range| range.without(&ours)).collect();
             if region.is_empty() {
-                return Err(Problem::OurOwn(prefix.clone()).into());
+                return Err(ScopeProblem::OurOwn(prefix.clone()).into());
             }
             region.into_iter().for_each(|range| keys.insert(range));
         }
@@ -62,16 +62,16 @@ impl Prefixes {
         for prefix in &self.exclude {
             let region = self.mode.region(prefix);
             if !region.iter().any(|range| included.overlaps(range)) {
-                return Err(Problem::NothingToExclude(prefix.clone()).into());
+                return Err(ScopeProblem::NothingToExclude(prefix.clone()).into());
             }
             region.iter().for_each(|range| keys.remove(range));
         }
         let is_left = |prefix: &&Bytes| !keys.overlaps(&starting_with(prefix));
         if let Some(prefix) = self.include.iter().find(is_left) {
-            return Err(Problem::Excluded(prefix.clone()).into());
+            return Err(ScopeProblem::Excluded(prefix.clone()).into());
         }
         if keys.is_empty() {
-            return Err(Problem::Nothing.into());
+            return Err(ScopeProblem::Nothing.into());
         }
         Ok(keys)
     }

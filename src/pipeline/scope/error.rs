@@ -8,24 +8,24 @@ use super::text::show;
 /// Prefixes that make no scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
-pub struct ScopeError(Box<Problem>);
+pub struct ScopeError(Box<ScopeProblem>);
 
 impl ScopeError {
     #[must_use]
-    pub fn problem(&self) -> &Problem {
+    pub fn problem(&self) -> &ScopeProblem {
         &self.0
     }
 }
 
-impl From<Problem> for ScopeError {
-    fn from(problem: Problem) -> Self {
+impl From<ScopeProblem> for ScopeError {
+    fn from(problem: ScopeProblem) -> Self {
         Self(Box::new(problem))
     }
 }
 
 /// The errors in the prefixes of a scope. Each names the option.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum ScopeProblem {
     #[error(
         "--{option}: an empty prefix is every key; leave the option out, or unset its variable"
     )]

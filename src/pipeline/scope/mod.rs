@@ -27,7 +27,7 @@ mod error;
 mod prefixes;
 mod text;
 
-pub use error::{Problem, ScopeError};
+pub use error::{ScopeError, ScopeProblem};
 pub use prefixes::{Mode, Prefixes, Rewrite, parse};
 
 use bytes::Bytes;
@@ -248,7 +248,7 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
         let region = starting_with(&rewrite.from);
         if !rest.overlaps(&region) {
             let rewrite = rewrite.clone();
-            return Err(Problem::NothingToRewrite { rewrite }.into());
+            return Err(ScopeProblem::NothingToRewrite { rewrite }.into());
         }
         let taken = rest.iter().filter_map(|keys| keys.intersection(&region));
         parts.extend(taken.map(|primary| Part {
@@ -272,7 +272,7 @@ fn check_targets(parts: &[Part]) -> Result<(), ScopeError> {
             let rewrite = part.rewrite.clone();
             let name = shared.start().clone();
             let key = renamed(&name, &rewrite.to, &rewrite.from);
-            return Err(Problem::Reserved { rewrite, key, name }.into());
+            return Err(ScopeProblem::Reserved { rewrite, key, name }.into());
         }
     }
     // Of ranges in this order some two that follow each other overlap if any two do.
@@ -281,7 +281,7 @@ fn check_targets(parts: &[Part]) -> Result<(), ScopeError> {
             let name = shared.start().clone();
             let origin = |part: &Part| renamed(&name, &part.rewrite.to, &part.rewrite.from);
             let (one, other) = (origin(one), origin(other));
-            return Err(Problem::Collision {
+            return Err(ScopeProblem::Collision {
                 one: (&one).min(&other).clone(),
                 other: one.max(other),
                 name,

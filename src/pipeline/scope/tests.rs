@@ -416,17 +416,17 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
         all.into_iter()
     };
     match error.problem() {
-        Problem::Collision { one, other, name } => {
+        ScopeProblem::Collision { one, other, name } => {
             assert_ne!(one, other);
             for key in [one, other] {
                 assert_eq!(model(prefixes, key).as_ref(), Some(name), "{key:?}");
             }
         }
-        Problem::Reserved { key, name, .. } => {
+        ScopeProblem::Reserved { key, name, .. } => {
             assert_eq!(model(prefixes, key).as_ref(), Some(name));
             assert!(reserved::range().contains(name));
         }
-        Problem::NothingToRewrite { rewrite } => {
+        ScopeProblem::NothingToRewrite { rewrite } => {
             let mut others = prefixes.rewrite.clone();
             others.retain(|other| other != rewrite);
             let without = Prefixes {
@@ -437,20 +437,20 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
                 assert_eq!(model(prefixes, &key), model(&without, &key));
             }
         }
-        Problem::NothingToExclude(prefix) => {
+        ScopeProblem::NothingToExclude(prefix) => {
             let without = Prefixes {
                 exclude: Vec::new(),
                 ..prefixes.clone()
             };
             assert!(begins(prefix).all(|key| model(&without, &key).is_none()));
         }
-        Problem::Excluded(prefix) | Problem::OurOwn(prefix) => {
+        ScopeProblem::Excluded(prefix) | ScopeProblem::OurOwn(prefix) => {
             assert!(!begins(prefix).any(|key| in_scope(&key)));
         }
-        Problem::Nothing => assert!(!keys(3).iter().any(in_scope)),
-        Problem::NoName { rewrite } => assert!(rewrite.to.is_empty()),
-        Problem::Ambiguous(one, other) => assert_eq!(one.from, other.from),
-        Problem::Empty { .. } | Problem::TooLong { .. } => panic!("{error}"),
+        ScopeProblem::Nothing => assert!(!keys(3).iter().any(in_scope)),
+        ScopeProblem::NoName { rewrite } => assert!(rewrite.to.is_empty()),
+        ScopeProblem::Ambiguous(one, other) => assert_eq!(one.from, other.from),
+        ScopeProblem::Empty { .. } | ScopeProblem::TooLong { .. } => panic!("{error}"),
     }
 }
 

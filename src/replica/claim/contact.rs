@@ -3,7 +3,7 @@
 use super::others;
 use super::refusal::{Claim, ContactError, failed};
 use crate::etcd::ids::ClusterId;
-use crate::ledger::checkpoint::{Checkpoint, Source, StreamRecord};
+use crate::ledger::checkpoint::{Checkpoint, RecordedSource, StreamRecord};
 use crate::pipeline::scope::Mode;
 use crate::replica::read_record;
 use crate::replica::standby::{About, Guard, Standby};
@@ -101,7 +101,7 @@ fn has_new_nodes(record: &Checkpoint, claim: &Claim<'_>) -> bool {
 fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
     tracing::warn!(previous = %record.scope, "the prefixes of the stream have changed");
     record.scope = claim.scope.prefixes().clone();
-    if let Source::ZooKeeper(mark) = &mut record.source {
+    if let RecordedSource::ZooKeeper(mark) = &mut record.source {
         mark.anchors
             .retain(|anchor| claim.scope.contains(&anchor.path));
         (mark.is_copied, mark.began_at, mark.peak) = (false, 0, None);

@@ -13,7 +13,7 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::ledger::{Damaged, Ledger, Loaded, Loader};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::replica::standby::{Failure, KeyValue, Pages, Standby};
 
@@ -166,8 +166,8 @@ fn new_digest_key() -> DigestKey {
     DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)))
 }
 
-fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> Settings {
-    Settings {
+fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> ResolverSettings {
+    ResolverSettings {
         digest_key,
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         rules,

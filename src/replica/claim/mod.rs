@@ -1,8 +1,8 @@
 //! From the first question to a standby to the right to write it. IO.
 //!
 //! ```text
-//! Found::search: may this stream write? load the standby's state       reads
-//! Found::take:   a checkpoint in our own name                          writes
+//! Claimable::search: may this stream write? load the standby's state       reads
+//! Claimable::take:   a checkpoint in our own name                          writes
 //! ```
 //!
 //! Streams from a running primary and from files begin alike here.
@@ -22,8 +22,8 @@ use super::deletion::Deleting;
 use super::padding::Padding;
 use super::standby::{Guard, Leases, Standby};
 use super::ttls::Doubts;
-use super::writer::Writer;
-use super::{Options, Reconciler, Replica, Revisions, Shown, chain, pipeline};
+use super::writer::StreamWriter;
+use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, chain, pipeline};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
@@ -49,20 +49,20 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// A standby that this stream may write, with the state loaded from it. Nothing is written yet.
 #[derive(Debug)]
-pub struct Found<S> {
+pub struct Claimable<S> {
     standby: S,
-    options: Options,
+    options: ReplicaOptions,
     contact: Contact,
     checkpoint: Checkpoint,
     held: ledger::Loaded,
 }
 
-impl<S: Standby> Found<S> {
+impl<S: Standby> Claimable<S> {
     /// Asks the standby whether it may be written, and loads its state; none if told to stop. Waits
     /// while it does not answer, and passes the reason to `show`.
     pub async fn search(
         mut standby: S,
-        options: Options,
+        options: ReplicaOptions,
         (primary, rules): (ClusterId, Rules),
         stop: &CancellationToken,
         mut show: impl FnMut(&str),
@@ -137,7 +137,7 @@ impl<S: Standby> Found<S> {
     }
 }
 
-impl<S: Standby + Leases> Found<S> {
+impl<S: Standby + Leases> Claimable<S> {
     /// Writes a checkpoint in our own name: from then on no other process writes this stream. A
     /// deletion that was under way is done first, and the checkpoint is past it then. None if told
     /// to stop.
@@ -156,7 +156,7 @@ impl<S: Standby + Leases> Found<S> {
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         let key = reserved::checkpoint_key(&options.stream);
-        let mut writer = Writer::new(standby, key, contact.guard, shown.trouble.clone());
+        let mut writer = StreamWriter::new(standby, key, contact.guard, shown.trouble.clone());
         // The state that we read is still current: each record of the ledger is written together
         // with the checkpoint, which this transaction compares. It would cost an aligned standby a
         // revision: once it is one, the lock keeps others away until the first batch. The last
@@ -229,8 +229,8 @@ fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
 /// Finishes a deletion, if the stored checkpoint has one, and returns the standby's revision and
 /// state afterwards. None if told to stop.
 async fn finish<S: Standby + Leases>(
-    writer: &mut Writer<S>,
-    options: &Options,
+    writer: &mut StreamWriter<S>,
+    options: &ReplicaOptions,
     txn_ops_max: usize,
     (record, (at, checkpoint, held)): (Checkpoint, (i64, Checkpoint, ledger::Loaded)),
     stop: &CancellationToken,

@@ -1,10 +1,10 @@
 //! Builds a state from the standby's own keys, for when there is no ledger to trust. IO.
 
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
-use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, Settings};
+use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
-use crate::replica::writer::{WriteError, Writer};
+use crate::replica::writer::{StreamWriter, WriteError};
 
 /// Reads the standby's keys in `scope`, under the primary's names, into a state that knows their
 /// values but not their revisions.
@@ -12,9 +12,9 @@ use crate::replica::writer::{WriteError, Writer};
 /// # Errors
 /// [`WriteError::Refused`] if the standby refuses to be read; other failures are waited out.
 pub(in crate::replica) async fn content_of<S: Standby>(
-    writer: &mut Writer<S>,
+    writer: &mut StreamWriter<S>,
     scope: &Scope,
-    settings: Settings,
+    settings: ResolverSettings,
 ) -> Result<PrimaryState, WriteError> {
     let digest_key = settings.digest_key.clone();
     let nowhere = Position {

@@ -7,7 +7,7 @@ use itertools::Itertools as _;
 
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{
-    AuthChange, Change, Digest, KeyMeta, Lease, PrimaryState, Row, Settings, Value,
+    AuthChange, Change, Digest, KeyMeta, Lease, PrimaryState, ResolverSettings, Row, Value,
 };
 use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::{self, PageSource};
@@ -51,7 +51,7 @@ impl<S: PageSource> Diff<'_, S> {
     /// [`rest`].
     pub(super) fn walk(
         &self,
-        settings: Settings,
+        settings: ResolverSettings,
         tally: &mut Tally,
         mut send: impl FnMut(Change, Tally),
     ) -> Result<PrimaryState, bbolt::BboltError> {

@@ -13,8 +13,8 @@ use super::error::InstallError;
 use super::past::{contradiction, never_written};
 use super::revisions;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
-use crate::pipeline::plan::{Origin, Update};
-use crate::pipeline::resolve::{Change, Position, PrimaryState, Settings, ShownKey};
+use crate::pipeline::plan::{Update, UpdateOrigin};
+use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings, ShownKey};
 use crate::pipeline::scope::Scope;
 use crate::replica::chain;
 use crate::snapshot::bbolt::PageSource;
@@ -31,7 +31,7 @@ pub struct Target {
 }
 
 /// The state that a snapshot is compared with.
-pub(super) struct Known {
+pub(super) struct Baseline {
     pub(super) before: PrimaryState,
     /// The revision of which the standby holds everything, if it holds one.
     pub(super) held: Option<Revision>,
@@ -52,8 +52,8 @@ pub(super) enum Message {
 
 pub(super) fn start(
     target: &Target,
-    known: Known,
-    settings: Settings,
+    known: Baseline,
+    settings: ResolverSettings,
     bytes_max: usize,
 ) -> (
     JoinHandle<Result<(), InstallError>>,
@@ -89,8 +89,8 @@ impl PageSource for Awaited<'_> {
 /// Runs on a thread of its own, as it reads files and compares many keys.
 fn read(
     target: &Target,
-    mut known: Known,
-    settings: Settings,
+    mut known: Baseline,
+    settings: ResolverSettings,
     bytes_max: usize,
     messages: &mpsc::Sender<Message>,
 ) -> Result<(), InstallError> {
@@ -113,7 +113,7 @@ fn read(
         ..Position::START
     };
     let held = at(known.held.unwrap_or_default());
-    let mut last = Update::new(Origin::History, held, Change::default());
+    let mut last = Update::new(UpdateOrigin::History, held, Change::default());
     let mut tally = Tally::default();
     let replays = || known.replays.load(Ordering::Relaxed);
     if replays() && revisions::reach_back(&contents, held.revision) {
@@ -130,7 +130,7 @@ fn read(
         bytes_max,
     };
     let state = diff.walk(settings, &mut tally, |change, tally| {
-        let update = Update::new(Origin::Difference, at(revision), change);
+        let update = Update::new(UpdateOrigin::Difference, at(revision), change);
         send(Message::Update(Box::new(update), tally));
     })?;
     last.change.merge(&rest(&known.before, &state));
@@ -141,7 +141,7 @@ fn read(
         members: Some((ids(&target.voters), ids(&target.learners)).into()),
         frozen: state.alarms().frozen_by(),
         ..Update::new(
-            Origin::Installed(target.term),
+            UpdateOrigin::Installed(target.term),
             state.position(),
             last.change,
         )
@@ -154,7 +154,7 @@ fn check(
     source: &impl PageSource,
     contents: &Contents,
     target: &Target,
-    known: &Known,
+    known: &Baseline,
 ) -> Result<(), InstallError> {
     let found = contents.raft.index;
     // 3.5 and later note every entry; before, only those that changed keys or users.

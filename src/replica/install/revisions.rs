@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::diff::new_leases;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
-use crate::pipeline::plan::{Origin, Update};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimaryState, Row, Value};
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, Made};
@@ -46,7 +46,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
         before.apply(&change);
         last.change.merge(&change);
         if last.position.revision < contents.revision {
-            let empty = Update::new(Origin::History, last.position, Change::default());
+            let empty = Update::new(UpdateOrigin::History, last.position, Change::default());
             goes_on = send(std::mem::replace(last, empty));
         }
     };

@@ -8,12 +8,12 @@ use super::content::content_of;
 use super::diff::Tally;
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
-use super::read::{Known, Message, Target, start};
+use super::read::{Baseline, Message, Target, start};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Phase};
 use crate::pipeline::Alignment;
-use crate::pipeline::plan::{Batch, Origin, Update};
-use crate::pipeline::resolve::{Rules, Settings};
+use crate::pipeline::plan::{Batch, Update, UpdateOrigin};
+use crate::pipeline::resolve::{ResolverSettings, Rules};
 use crate::replica::Replica;
 use crate::replica::chain::LINKS_MAX;
 use crate::replica::standby::{Auth, Leases, Standby};
@@ -48,7 +48,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// Not cancel safe: dropped half-way, the replica cannot be used any more.
     pub async fn install(&mut self, target: Target, rules: Rules) -> Result<(), InstallError> {
         self.shown.install.send_replace(Some(beginning(&target)));
-        let settings = Settings {
+        let settings = ResolverSettings {
             rules,
             voters: target.voters.len().max(1),
             ..self.state().settings().clone()
@@ -116,7 +116,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 
     /// The standby's current state, from the ledger or from its own keys.
-    async fn known(&mut self, basis: Basis, settings: &Settings) -> Result<Known, InstallError> {
+    async fn known(
+        &mut self,
+        basis: Basis,
+        settings: &ResolverSettings,
+    ) -> Result<Baseline, InstallError> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
         let ledger_scope = match self.checkpoint.is_watched() {
@@ -124,7 +128,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             false => Arc::default(),
         };
         Ok(match basis {
-            Basis::Ledger | Basis::Revisions => Known {
+            Basis::Ledger | Basis::Revisions => Baseline {
                 before: by_ledger,
                 held: Some(self.checkpoint.revision),
                 // Of a standby that was a primary before, no entry is known but the first.
@@ -141,7 +145,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 scope,
                 ledger_scope,
             },
-            Basis::Content => Known {
+            Basis::Content => Baseline {
                 before: content_of(&mut self.writer, &scope, settings.clone()).await?,
                 held: None,
                 is_followed: false,
@@ -158,7 +162,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         update: Update,
         pending: &mut Pending,
     ) -> Result<(), InstallError> {
-        if update.origin == Origin::Difference {
+        if update.origin == UpdateOrigin::Difference {
             self.replay_chain(pending).await?;
             if !update.change.is_empty() {
                 self.show_install(|progress| progress.stage = Stage::Writing);

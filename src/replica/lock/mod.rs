@@ -2,8 +2,8 @@
 //!
 //! It is a lease in the standby with a fixed id and no keys: it cannot be granted twice, and ends
 //! by itself after its holder's death. It only keeps replicas out of each other's way: late writes
-//! are harmless by the guard of each transaction ([`Writer`](super::Writer)). So the first thing
-//! that a new holder writes is a checkpoint in its own name.
+//! are harmless by the guard of each transaction ([`StreamWriter`](super::StreamWriter)). So the
+//! first thing that a new holder writes is a checkpoint in its own name.
 //!
 //! A replica that sees that the holder has ended does not wait for the end of the lease:
 //!
@@ -27,7 +27,7 @@ use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
 use others::Others;
-use state::{Held, Line, Next};
+use state::{HeldLock, Line, Next};
 
 pub use state::{Lost, lease_of, thaw_of};
 
@@ -73,7 +73,7 @@ pub enum WaitsFor {
 pub struct Lock<S> {
     standby: S,
     lease: LeaseId,
-    held: Held,
+    held: HeldLock,
     holder: Holder,
 }
 
@@ -206,7 +206,7 @@ impl<S: Standby + Leases> Lock<S> {
                 }
             };
             if timeout_at((sent + ttl).into(), taking).await == Ok(true) {
-                self.held = Held::new(sent, ttl);
+                self.held = HeldLock::new(sent, ttl);
                 return;
             }
             self.standby.try_another_endpoint();
@@ -230,7 +230,7 @@ async fn try_take<S: Standby + Leases>(
     wanted: &Wanted,
     line: &mut Line,
     others: &mut Others,
-) -> Result<Result<Held, String>, ContactError> {
+) -> Result<Result<HeldLock, String>, ContactError> {
     let (stream, lease) = (&wanted.stream, lease_of(&wanted.stream));
     let is_free = !standby.is_granted(lease).await.map_err(failed)?;
     let (checkpoint, _) = unless_promoted(standby, stream).await?.unzip();
@@ -264,7 +264,7 @@ async fn try_take<S: Standby + Leases>(
     match standby.grant(&[(lease, ttl)]).await.pop() {
         Some(Err(Failure::Already(_))) => Ok(Err(held_by())),
         Some(Err(failure)) => Err(failed(failure)),
-        Some(Ok(())) | None => Ok(Ok(Held::new(sent, wanted.ttl))),
+        Some(Ok(())) | None => Ok(Ok(HeldLock::new(sent, wanted.ttl))),
     }
 }
 

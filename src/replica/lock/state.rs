@@ -25,7 +25,7 @@ pub fn thaw_of(stream: &str) -> LeaseId {
 /// A lock that is ours. Other replicas may have it one TTL after its last renewal; as all use one
 /// id, the standby would then renew theirs for us.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldLock {
     /// When the last request was sent that granted or renewed it.
     renewed: Instant,
     ttl: Duration,
@@ -39,7 +39,7 @@ pub enum Lost {
     Ended,
 }
 
-impl Held {
+impl HeldLock {
     /// By a request that was sent then.
     pub(super) fn new(sent: Instant, ttl: Duration) -> Self {
         Self { renewed: sent, ttl }
@@ -176,7 +176,7 @@ mod tests {
     fn a_lock_is_lost_one_ttl_after_its_last_renewal() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let held = Held::new(at(0), TTL);
+        let held = HeldLock::new(at(0), TTL);
         assert!(held.renew_at() < at(2));
         assert_eq!(held.check(at(4)), Ok(()));
         assert_eq!(held.check(at(5)), Err(Lost::Late(TTL)));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Attached, DONE_WITHIN, Promoting};
 use crate::client::Wait;
 use crate::etcd::ids::LeaseId;
-use crate::ledger::checkpoint::Step;
+use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::WriteError;
@@ -89,7 +89,7 @@ impl<S: Standby + Leases> Promoting<S> {
         // Grants are not fenced, so first make sure that no other process has taken over the
         // promotion.
         self.writer.check().await?;
-        let (kept, is_first) = (self.kept.clone(), self.record.step < Step::Granted);
+        let (kept, is_first) = (self.kept.clone(), self.record.step < PromotionStep::Granted);
         self.persist(async |this| {
             let others = kept.grant(this.standby(), &wanted).await?;
             match is_first {
@@ -99,7 +99,7 @@ impl<S: Standby + Leases> Promoting<S> {
         })
         .await?;
         if is_first {
-            self.note(Step::Granted, Vec::new()).await?;
+            self.note(PromotionStep::Granted, Vec::new()).await?;
         }
         Ok(wanted.len())
     }
@@ -143,7 +143,7 @@ impl<S: Standby + Leases> Promoting<S> {
             attaching.settle(written)?;
         }
         let missing = attaching.missing.len();
-        self.note(Step::Attached, Vec::new()).await?;
+        self.note(PromotionStep::Attached, Vec::new()).await?;
         Ok(Attached {
             leases: self.state.leases().len(),
             keys: count - missing,

@@ -24,11 +24,11 @@ use super::claim::{Wanted, ledger_of};
 use super::commit::now;
 use super::kept::Kept;
 use super::standby::{Auth, Failure, Guard, Standby};
-use super::writer::Writer;
+use super::writer::StreamWriter;
 use crate::client::Wait;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Phase, Promotion, Step};
+use crate::ledger::checkpoint::{Phase, Promotion, PromotionStep};
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
@@ -39,7 +39,7 @@ use crate::replica::WriteError;
 /// A standby that no stream writes any more, and that is not open for clients yet.
 #[derive(Debug)]
 pub struct Promoting<S> {
-    writer: Writer<S>,
+    writer: StreamWriter<S>,
     stream: String,
     record: Promotion,
     state: PrimaryState,
@@ -80,7 +80,7 @@ impl<S: Standby> Replica<S> {
         let record = Promotion {
             checkpoint: self.checkpoint,
             time: now(),
-            step: Step::Fenced,
+            step: PromotionStep::Fenced,
             fenced_at: self.at + 1,
             user: String::new(),
             raised_to: 0,
@@ -99,7 +99,7 @@ impl<S: Standby> Replica<S> {
             kept: Kept::default(),
             trouble: self.shown.trouble.subscribe(),
         };
-        promoting.note(Step::Fenced, Vec::new()).await?;
+        promoting.note(PromotionStep::Fenced, Vec::new()).await?;
         Ok(promoting)
     }
 }
@@ -122,7 +122,7 @@ impl<S: Standby> Promoting<S> {
         let trouble = watch::Sender::default();
         let receiver = trouble.subscribe();
         let mut promoting = Self {
-            writer: Writer::new(standby, key, guard, trouble),
+            writer: StreamWriter::new(standby, key, guard, trouble),
             stream: stream.to_owned(),
             record,
             state: loaded.state,
@@ -134,7 +134,7 @@ impl<S: Standby> Promoting<S> {
         };
         let step = promoting.record.step;
         // A finished one stays in the format that its release can read.
-        if step != Step::Open {
+        if step != PromotionStep::Open {
             promoting.note(step, Vec::new()).await?;
         }
         Ok(promoting)
@@ -171,7 +171,7 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Writes the record, with other writes. Waits as long as waiting can help.
-    async fn note(&mut self, step: Step, writes: Vec<Write>) -> Result<(), WriteError> {
+    async fn note(&mut self, step: PromotionStep, writes: Vec<Write>) -> Result<(), WriteError> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
@@ -245,8 +245,11 @@ impl<S: Standby> Promoting<S> {
             .scope
             .is_shared()
             .then(|| reserved::copies(&self.stream));
-        self.note(Step::Open, copies.into_iter().map(Write::Delete).collect())
-            .await
+        self.note(
+            PromotionStep::Open,
+            copies.into_iter().map(Write::Delete).collect(),
+        )
+        .await
     }
 }
 
@@ -296,7 +299,7 @@ impl<S: Standby + Auth> Promoting<S> {
     /// abandoned again then, or finished.
     pub async fn abandon(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
         let mut checkpoint = self.record.checkpoint.clone();
-        if self.record.step > Step::Fenced && self.detach_keys().await? > 0 {
+        if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
             checkpoint.phase = Phase::BY_CONTENT;
         }
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {

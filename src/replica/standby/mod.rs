@@ -68,7 +68,7 @@ pub enum Guard {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum TxnAnswer {
     /// Applied, in this revision.
     Applied(i64),
     /// The guard did not hold; nothing was written.
@@ -95,7 +95,7 @@ pub trait Standby: Send {
     fn write(
         &mut self,
         transaction: &Transaction,
-    ) -> impl Future<Output = Result<Answer, Failure>> + Send;
+    ) -> impl Future<Output = Result<TxnAnswer, Failure>> + Send;
 
     /// A `--max-request-bytes` for the transaction that was just refused as too large.
     fn enough_bytes(&self, refused: &Transaction) -> usize {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use super::options::Options;
+use super::options::RejoinOptions;
 use super::surplus::Surplus;
 use crate::client::{Cluster, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
@@ -21,7 +21,7 @@ use crate::switchover::steps::Steps;
 
 /// The result of the inspection; nothing is overwritten yet.
 #[derive(Debug)]
-pub struct Found {
+pub struct OldPrimary {
     pub old: ClusterId,
     pub new: ClusterId,
     pub old_revision: i64,
@@ -39,12 +39,12 @@ pub(super) enum Task {
     Nothing(Box<Checkpoint>),
     /// An installation was interrupted.
     Install,
-    Rejoin(Box<Held>),
+    Rejoin(Box<OldPrimaryState>),
 }
 
 /// The old primary's state, and the checkpoint that it is to get.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct OldPrimaryState {
     pub(super) state: PrimaryState,
     pub(super) leased: Vec<Bytes>,
     pub(super) checkpoint: Checkpoint,
@@ -62,7 +62,7 @@ struct Both {
 const TURNED: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
                       --primary-endpoints the cluster that clients use now";
 
-impl Found {
+impl OldPrimary {
     /// True if the old primary is a standby already.
     #[must_use]
     pub fn is_standby(&self) -> bool {
@@ -70,15 +70,15 @@ impl Found {
     }
 }
 
-impl Options {
+impl RejoinOptions {
     /// Finds and saves the data that only the old primary has. No client can change it from then
     /// on, unless `is_dry`: then nothing is changed or kept.
-    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<Found, Fatal> {
+    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
         let mut both = Box::pin(self.both()).await?;
         let record = self.promotion(&mut both).await?;
         let (old_revision, _) = both.old.size().await?;
         let (new_revision, _) = both.new.size().await?;
-        let mut found = Found {
+        let mut found = OldPrimary {
             old: both.old_id,
             new: both.new_id,
             old_revision,
@@ -281,7 +281,7 @@ impl Options {
         Fatal::new(Exit::Failed, message)
     }
 
-    fn keep(&self, file: NamedTempFile, found: &Found) -> Result<PathBuf, Fatal> {
+    fn keep(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
         let name = format!("old-primary-{}-{}.db", found.old, found.old_revision);
         let path = self.folder.join(name);
         let kept = file.persist(&path);
@@ -309,11 +309,11 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
 /// them, too; else each value is compared.
 fn held(
     old: PrimaryState,
-    found: &Found,
+    found: &OldPrimary,
     was: &Checkpoint,
     scope: &Scope,
     is_unchanged: bool,
-) -> Held {
+) -> OldPrimaryState {
     let leases = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
     let leased = leases.filter(|key| scope.contains(key));
     let leased = leased.map(Bytes::copy_from_slice).collect();
@@ -344,7 +344,7 @@ fn held(
         aligned,
         ..beginning
     };
-    Held {
+    OldPrimaryState {
         state,
         leased,
         checkpoint,

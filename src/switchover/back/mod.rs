@@ -1,7 +1,7 @@
 //! `switch --back`: the old primary becomes the standby of the cluster that took its place. IO.
 //!
 //! ```text
-//! [`Found`]: its surplus, saved --> agreed to --> [`Options::rejoin`]: opened for writes -->
+//! OldPrimary: its surplus, saved --> agreed to --> RejoinOptions::rejoin: opened for writes -->
 //! a standby --> the differences from the new primary, written
 //! ```
 //!
@@ -13,7 +13,7 @@ mod options;
 mod rejoin;
 mod surplus;
 
-pub use found::Found;
-pub use options::Options;
-pub use rejoin::Report;
+pub use found::OldPrimary;
+pub use options::RejoinOptions;
+pub use rejoin::RejoinReport;
 pub use surplus::Surplus;

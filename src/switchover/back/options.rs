@@ -7,7 +7,7 @@ use crate::switchover::{Clusters, Remains};
 
 /// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct RejoinOptions {
     /// The old primary.
     pub standby: Client,
     /// The cluster that took its place.
@@ -17,7 +17,7 @@ pub struct Options {
     pub folder: PathBuf,
 }
 
-impl Options {
+impl RejoinOptions {
     /// One of the two, as other verbs see a standby.
     pub(super) fn of(&self, cluster: &Client) -> Clusters {
         Clusters {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
-use super::found::{Found, Held, Task};
-use super::options::Options;
+use super::found::{OldPrimary, OldPrimaryState, Task};
+use super::options::RejoinOptions;
 use super::surplus::Surplus;
 use crate::client::Role;
 use crate::config::Client;
@@ -24,7 +24,7 @@ use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Report {
+pub struct RejoinReport {
     pub stream: String,
     /// The old primary.
     #[serde(serialize_with = "as_text")]
@@ -53,19 +53,23 @@ pub struct Report {
 /// Clients that were not moved try again and again.
 const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
 
-impl Options {
+impl RejoinOptions {
     /// Makes the old primary the standby of the new one. Data that only it has is lost.
     ///
     /// # Errors
     /// [`Fatal`]; the same command goes on.
-    pub async fn rejoin(&self, found: Found, mut steps: Steps<'_>) -> Result<Report, Fatal> {
-        let mut report = Report {
+    pub async fn rejoin(
+        &self,
+        found: OldPrimary,
+        mut steps: Steps<'_>,
+    ) -> Result<RejoinReport, Fatal> {
+        let mut report = RejoinReport {
             stream: self.stream.clone(),
             standby: found.old,
             primary: found.new,
             lost: found.surplus,
             saved: found.saved,
-            ..Report::default()
+            ..RejoinReport::default()
         };
         if let Task::Nothing(checkpoint) = found.task {
             steps.done("it is a standby already".to_owned());
@@ -104,7 +108,7 @@ impl Options {
         let Task::Rejoin(held) = task else {
             return old.thaw(&frozen_by).await;
         };
-        let Held {
+        let OldPrimaryState {
             mut state,
             leased,
             checkpoint,
@@ -140,7 +144,7 @@ impl Options {
     async fn install(
         &self,
         target: Target,
-        report: &mut Report,
+        report: &mut RejoinReport,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
         let old = self.of(&self.standby);
@@ -184,7 +188,7 @@ impl Options {
     }
 }
 
-impl Report {
+impl RejoinReport {
     fn note(&mut self, checkpoint: &Checkpoint) {
         self.index = checkpoint.index;
         self.revision = checkpoint.revision;

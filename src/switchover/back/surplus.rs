@@ -79,11 +79,11 @@ fn changed(old: &AuthState, known: &AuthState, key: &DigestKey, ours: &[String])
 mod tests {
     use super::*;
     use crate::etcd::ids::{LeaseId, Revision};
-    use crate::pipeline::resolve::{KeyMeta, Login, Password, Position, Rules, Settings};
+    use crate::pipeline::resolve::{KeyMeta, Login, Password, Position, ResolverSettings, Rules};
 
     /// Keys with their values and leases.
     fn state(keys: &[(&str, &str, i64)], users: &[(&str, &str)]) -> PrimaryState {
-        let settings = Settings {
+        let settings = ResolverSettings {
             digest_key: DigestKey::new(&[7; 32]),
             lease_ttl_min: 2,
             rules: Rules::newest(),

@@ -7,7 +7,7 @@ use itertools::merge_join_by;
 
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::KeyMeta;
-use crate::replica::compare::{self, Found};
+use crate::replica::compare::{self, KeyMismatch};
 use crate::replica::standby::KeyValue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -82,9 +82,9 @@ impl Differences {
         for difference in differences {
             let kind = match (&difference.expected, &difference.found) {
                 (None, _) => Kind::Extra,
-                (Some(_), Found::Nothing) => Kind::Missing,
-                (Some(_), Found::OtherValue) => Kind::Value,
-                (Some(_), Found::Leased(_)) => Kind::Leased,
+                (Some(_), KeyMismatch::Nothing) => Kind::Missing,
+                (Some(_), KeyMismatch::OtherValue) => Kind::Value,
+                (Some(_), KeyMismatch::Leased(_)) => Kind::Leased,
             };
             self.note(kind, &difference.name);
         }

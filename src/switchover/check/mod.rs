@@ -32,11 +32,11 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::standby::shared::Copies;
-use crate::replica::{Known, Wanted, following, known};
+use crate::replica::{RecordedState, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct CheckOptions {
     pub standby: Client,
     pub primary: Client,
     pub stream: String,
@@ -47,7 +47,7 @@ pub struct Options {
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Report {
+pub struct CheckReport {
     pub keys: u64,
     /// How many there are, about: all keys of the primary.
     #[serde(skip)]
@@ -91,7 +91,7 @@ const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const DELETION: &str = "the end of a large deletion";
 const UNDER_WAY: &str = "a running syncer finishes it";
 
-impl Report {
+impl CheckReport {
     #[must_use]
     pub fn is_equal(&self) -> bool {
         self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
@@ -111,20 +111,20 @@ impl Report {
     }
 }
 
-impl Options {
+impl CheckOptions {
     /// Compares all keys in the stream's scope, leases, users and roles; `show` hears how far it
     /// is.
-    pub async fn check(&self, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
+    pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
         Box::pin(self.check_after(None, show)).await
     }
 
     async fn check_after(
         &self,
         quiet: Option<state::Quiet>,
-        mut show: impl FnMut(&Report),
-    ) -> Result<Report, Fatal> {
+        mut show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
         let began = Instant::now();
-        let mut report = Report::default();
+        let mut report = CheckReport::default();
         let mut both = Box::pin(Both::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
         for part in parts {
@@ -163,10 +163,14 @@ impl Options {
     }
 
     /// Repairs the differences in `found`, and compares once more.
-    pub async fn repair(&self, found: Report, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
+    pub async fn repair(
+        &self,
+        found: CheckReport,
+        show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
         let by = Box::pin(self.mend(found.bytes)).await?;
         let report = Box::pin(self.check_after(found.quiet, show)).await?;
-        Ok(Report {
+        Ok(CheckReport {
             repaired: Some(Repaired {
                 by,
                 differences: found.differences,
@@ -178,19 +182,19 @@ impl Options {
 }
 
 struct Both<'a> {
-    options: &'a Options,
+    options: &'a CheckOptions,
     primary: Reader,
     standby: Reader,
     scope: Scope,
     /// The ledger's state, with keys that have no lease only in a quick comparison. None if the
     /// ledger is damaged.
-    known: Option<Known>,
+    known: Option<RecordedState>,
     /// The record of its checkpoint, until another one is found there.
     latest: Option<Bytes>,
 }
 
 impl<'a> Both<'a> {
-    async fn open(options: &'a Options, report: &mut Report) -> Result<Self, Fatal> {
+    async fn open(options: &'a CheckOptions, report: &mut CheckReport) -> Result<Self, Fatal> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
@@ -252,7 +256,7 @@ impl<'a> Both<'a> {
     async fn compare(
         &mut self,
         range: KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Fatal> {
         let key = reserved::checkpoint_key(&self.options.stream);
         let mut attempts = 0;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::reader::{Page, Unread, bytes_of};
-use super::{ATTEMPTS_MAX, Both, Report, WAIT, seen};
+use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT, seen};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
@@ -18,7 +18,7 @@ impl Both<'_> {
     pub(super) async fn compare_known(
         &mut self,
         range: KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Fatal> {
         let mut attempts = 0;
         loop {
@@ -37,7 +37,7 @@ impl Both<'_> {
     async fn try_compare_known(
         &mut self,
         range: &KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Unread> {
         let newest = self.newest(range).await?;
         let Some(known) = &self.known else {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Txn, TxnOp};
 use tokio_util::sync::CancellationToken;
 
-use super::Options;
+use super::CheckOptions;
 use super::state::etcd;
 use crate::client::{Members, Role};
 use crate::exit::{Exit, Fatal};
@@ -19,7 +19,7 @@ use crate::pipeline::resolve::Rules;
 use crate::replica::lock::{self, Lock, Shortcut, lease_of};
 use crate::replica::standby::shared::Copies;
 use crate::replica::standby::{Etcd, Leases, Standby};
-use crate::replica::{Found, Shown};
+use crate::replica::{Claimable, Shown};
 use crate::switchover::stream;
 
 /// How long a running process may take, beside the time for reading everything.
@@ -28,7 +28,7 @@ const READ_BYTES_PER_SECOND: u64 = 5 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
-impl Options {
+impl CheckOptions {
     /// Mends a standby of so many bytes; who did it.
     pub(super) async fn mend(&self, bytes: u64) -> Result<&'static str, Fatal> {
         let mut standby = etcd(&self.standby).await?;
@@ -113,7 +113,7 @@ impl Options {
         }
         let primary = (checkpoint.primary, Rules::newest());
         let stopped = || Fatal::new(Exit::Failed, "stopped");
-        let found = Found::search(standby, options, primary, stop, |_| {});
+        let found = Claimable::search(standby, options, primary, stop, |_| {});
         let found = Box::pin(found).await?.ok_or_else(stopped)?;
         if !found.checkpoint().is_whole() {
             let message = "the ledger is damaged, so nobody knows what the standby should hold: start \

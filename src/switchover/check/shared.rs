@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Both, Kind, Report};
+use super::{Both, CheckReport, Kind};
 use crate::client::Wait;
 use crate::exit::Fatal;
 use crate::replica::standby::shared::{Detail, Standing};
@@ -11,7 +11,7 @@ use crate::replica::standby::shared::{Detail, Standing};
 const PUT_BACK_WITHIN: Duration = Duration::from_secs(3);
 
 impl Both<'_> {
-    pub(super) async fn compare_copies(&self, report: &mut Report) -> Result<(), Fatal> {
+    pub(super) async fn compare_copies(&self, report: &mut CheckReport) -> Result<(), Fatal> {
         let (Some(copies), cluster) = (&self.standby.copies, self.standby.cluster()) else {
             return Ok(());
         };

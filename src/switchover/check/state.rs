@@ -1,5 +1,5 @@
 //! Compares the state that has no revision: leases, users and roles. Pure but for
-//! [`Options::state`].
+//! [`CheckOptions::state`].
 //!
 //! No call returns them as of one moment. If nothing was written to the primary while it was asked,
 //! its answers are those of each of these moments, and one comparison will do. Otherwise the
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Options;
+use super::CheckOptions;
 use crate::client::{Cluster, Role};
 use crate::config::Client;
 use crate::etcd::ids::{LeaseId, RaftIndex};
@@ -69,7 +69,7 @@ enum Reached {
     ButEntriesWithoutRevision,
 }
 
-impl Options {
+impl CheckOptions {
     /// Compares leases, users and roles of the primary with those of the standby and of its ledger.
     /// `quiet` is from the last comparison.
     pub(super) async fn state(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {

@@ -20,19 +20,19 @@ use crate::config::{Client, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Source};
+use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, Rules, Settings,
+    DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
 use crate::pipeline::scope::{Prefixes, Scope};
 use crate::snapshot::{self, Contents, DbFile};
-use crate::switchover::fetch::{self, Origin};
+use crate::switchover::fetch::{self, DatabaseOrigin};
 use crate::switchover::survey::must_be_one;
-use crate::watch::{self, Primary};
+use crate::watch::{self, WatchedPrimary};
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct SeedOptions {
     pub from: From,
     pub source: SourceKind,
     pub stream: String,
@@ -51,7 +51,7 @@ pub enum From {
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Report {
+pub struct SeedReport {
     pub file: PathBuf,
     pub bytes: u64,
     pub stream: String,
@@ -70,12 +70,12 @@ pub struct Report {
     pub primary_endpoints: Vec<String>,
 }
 
-impl Options {
+impl SeedOptions {
     /// Writes the database.
     ///
     /// # Errors
     /// [`Fatal`]; there is no file then, or the one of before.
-    pub async fn seed(&self) -> Result<Report, Fatal> {
+    pub async fn seed(&self) -> Result<SeedReport, Fatal> {
         file::check(&self.output, self.overwrite)?;
         let (source, origin) = match &self.from {
             From::Primary(primary) => {
@@ -93,14 +93,14 @@ impl Options {
                 let source = DbFile::open(file);
                 let failed = |error| Fatal::new(Exit::Failed, with_causes(&error));
                 let source = source.map_err(failed)?;
-                (source, Origin::of(*cluster))
+                (source, DatabaseOrigin::of(*cluster))
             }
         };
         tokio::task::block_in_place(|| self.write(&source, &origin))
     }
 
-    async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<Origin, Fatal> {
-        let primary = Primary::meet(client, &Scope::all()).await?;
+    async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<DatabaseOrigin, Fatal> {
+        let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
         if let Some(why) = primary
             .copy(file, file::folder(&self.output))
             .await?
@@ -110,7 +110,7 @@ impl Options {
                 "the keys were read in pages, so the file has no users and no history: {why}"
             );
         }
-        Ok(Origin::of(primary.id))
+        Ok(DatabaseOrigin::of(primary.id))
     }
 
     /// A watch uses the endpoints that it was given: a managed service may advertise others.
@@ -121,7 +121,7 @@ impl Options {
         }
     }
 
-    fn write(&self, source: &DbFile, origin: &Origin) -> Result<Report, Fatal> {
+    fn write(&self, source: &DbFile, origin: &DatabaseOrigin) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
             let causes = with_causes(&error);
             let message = format!("cannot read the primary's database: {causes}");
@@ -130,11 +130,11 @@ impl Options {
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;
         let (kind, term) = match self.source {
-            SourceKind::Raft => (Source::Raft, origin.term_of(&contents.raft)?),
+            SourceKind::Raft => (RecordedSource::Raft, origin.term_of(&contents.raft)?),
             SourceKind::Watch => {
                 contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
                 let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
-                (Source::Watch(Some(lead)), Term(0))
+                (RecordedSource::Watch(Some(lead)), Term(0))
             }
         };
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
@@ -163,7 +163,7 @@ impl Options {
         own.push((key, Bytes::from(checkpoint.encode())));
         let bytes = file::write(&self.output, self.overwrite, source, &contents, &own)?;
         let voters = || origin.voters(&contents);
-        Ok(Report {
+        Ok(SeedReport {
             file: self.output.clone(),
             bytes,
             stream: self.stream.clone(),
@@ -188,7 +188,7 @@ fn state(
 ) -> Result<PrimaryState, snapshot::bbolt::BboltError> {
     let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let digests = snapshot::digests(source, &contents.keys, &digest_key)?;
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key,
         // The remaining settings are not stored in the ledger.
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,

@@ -204,7 +204,7 @@ impl Aspect {
 pub type Read = (Aspect, Bytes);
 
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Node {
+pub struct Znode {
     pub data: Bytes,
     pub czxid: i64,
     pub mzxid: i64,
@@ -215,8 +215,8 @@ pub struct Node {
 
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Outcome {
-    Node(Node),
+pub enum ReadOutcome {
+    Node(Znode),
     /// Their names, without the parent's path.
     Children(Vec<Bytes>),
     Missing,
@@ -224,7 +224,7 @@ pub enum Outcome {
     Denied,
 }
 
-impl Outcome {
+impl ReadOutcome {
     fn failed(code: i32) -> Result<Self, BadResponse> {
         match code {
             NO_NODE => Ok(Self::Missing),
@@ -243,7 +243,7 @@ impl Outcome {
         let (ctime, _mtime_and_versions) = (body.try_get_i64()?, take(body, 20)?);
         let (owner, _data_length) = (body.try_get_i64()?, body.try_get_i32()?);
         let (children, _pzxid) = (body.try_get_i32()?, body.try_get_i64()?);
-        Ok(Self::Node(Node {
+        Ok(Self::Node(Znode {
             data,
             czxid,
             mzxid,
@@ -282,21 +282,21 @@ impl Reply {
     }
 
     /// Decodes the reply to a single read.
-    pub fn outcome(mut self, aspect: Aspect) -> Result<Outcome, BadResponse> {
+    pub fn outcome(mut self, aspect: Aspect) -> Result<ReadOutcome, BadResponse> {
         match self.code {
-            0 => Outcome::decode(aspect, &mut self.body),
-            code => Outcome::failed(code),
+            0 => ReadOutcome::decode(aspect, &mut self.body),
+            code => ReadOutcome::failed(code),
         }
     }
 
     /// Decodes the reply to a `multiRead`.
-    pub(super) fn outcomes(self, reads: &[Read]) -> Result<Vec<Outcome>, BadResponse> {
+    pub(super) fn outcomes(self, reads: &[Read]) -> Result<Vec<ReadOutcome>, BadResponse> {
         let body = &mut self.success()?.body;
         let outcomes = reads.iter().map(|(aspect, _)| {
             let (op, done, _code) = (body.try_get_i32()?, body.try_get_u8()?, body.try_get_i32()?);
             match (op, done) {
-                (FAILED, 0) => Outcome::failed(body.try_get_i32()?),
-                (_, 0) if op == aspect.op() => Outcome::decode(*aspect, body),
+                (FAILED, 0) => ReadOutcome::failed(body.try_get_i32()?),
+                (_, 0) if op == aspect.op() => ReadOutcome::decode(*aspect, body),
                 _ => Err(BadResponse::Malformed),
             }
         });
@@ -346,7 +346,7 @@ impl Incoming {
 mod tests {
     use super::*;
 
-    fn outcomes(frame: &[u8]) -> Result<Vec<Outcome>, BadResponse> {
+    fn outcomes(frame: &[u8]) -> Result<Vec<ReadOutcome>, BadResponse> {
         let reads = [Aspect::Data, Aspect::Children].map(|aspect| (aspect, Bytes::new()));
         match Incoming::decode(Bytes::copy_from_slice(frame))? {
             Incoming::Reply(reply) => reply.outcomes(&reads),
@@ -365,14 +365,14 @@ mod tests {
     fn only_no_node_means_missing() {
         for code in -130..=0 {
             let first = outcomes(&reply(code)).map(|mut all| all.remove(0));
-            assert_eq!(first == Ok(Outcome::Missing), code == NO_NODE, "{code}");
+            assert_eq!(first == Ok(ReadOutcome::Missing), code == NO_NODE, "{code}");
         }
     }
 
     #[test]
     fn a_reply_that_is_cut_anywhere_is_refused() {
         let whole = reply(NO_AUTH);
-        let expected = vec![Outcome::Denied, Outcome::Children(vec!["a".into()])];
+        let expected = vec![ReadOutcome::Denied, ReadOutcome::Children(vec!["a".into()])];
         assert!(outcomes(&whole) == Ok(expected));
         for end in 0..whole.len() {
             assert_eq!(outcomes(&whole[..end]).err(), Some(BadResponse::Malformed));

@@ -14,7 +14,7 @@ pub use connection::{Connection, Disconnect};
 use super::path;
 use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
-use codec::{Outcome, Read, Request, UNIMPLEMENTED};
+use codec::{Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// How to reach an ensemble.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub enum Watches {
 }
 
 /// A session that watches some trees. Its paths are relative to the chroot.
-pub struct Session {
+pub struct ZooKeeperSession {
     connection: Connection,
     chroot: Bytes,
     /// With the chroot.
@@ -49,7 +49,7 @@ pub struct Session {
 
 impl Ensemble {
     /// Tries each server once, in random order; fails with the reason of each.
-    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<Session, String> {
+    pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, String> {
         let mut servers: Vec<&Target> = self.servers.iter().collect();
         fastrand::shuffle(&mut servers);
         let mut reasons = Vec::new();
@@ -79,8 +79,8 @@ impl Ensemble {
         server: &Target,
         roots: &[Bytes],
         zxid: i64,
-    ) -> Result<Session, Disconnect> {
-        let mut session = Session {
+    ) -> Result<ZooKeeperSession, Disconnect> {
+        let mut session = ZooKeeperSession {
             connection: self.log_in(server, zxid).await?,
             chroot: self.chroot.clone(),
             server: server.authority().to_owned() + &String::from_utf8_lossy(&self.chroot),
@@ -103,7 +103,7 @@ impl Ensemble {
     }
 }
 
-impl Session {
+impl ZooKeeperSession {
     /// Waits until the server has caught up with its leader, and has sent the events up to there.
     pub async fn sync(&mut self) -> Result<(), Disconnect> {
         let reply = self.connection.call(Request::sync()).await?.success()?;
@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// One outcome for each read, in order.
-    pub async fn read(&mut self, reads: &[Read]) -> Result<Vec<Outcome>, Disconnect> {
+    pub async fn read(&mut self, reads: &[Read]) -> Result<Vec<ReadOutcome>, Disconnect> {
         if reads.is_empty() {
             return Ok(Vec::new());
         }

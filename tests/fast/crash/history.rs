@@ -115,7 +115,7 @@ async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_sn
 }
 
 async fn switch(way: &Way, primary: &Primary) -> Advice {
-    let frozen = opening::Primary {
+    let frozen = opening::OutgoingPrimary {
         seen: primary.last().state.position().revision.0,
         can_go_on: true,
     };
@@ -213,7 +213,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let mut process = Process::begin_merging(way.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen = process.checkpoint().revision.0;
-        let frozen = opening::Primary {
+        let frozen = opening::OutgoingPrimary {
             seen,
             can_go_on: true,
         };

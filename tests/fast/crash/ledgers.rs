@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_syncer::exit::{Exit, Fatal};
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase, Place};
+use etcd_syncer::ledger::checkpoint::{Checkpoint, LedgerExtent, Phase};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::Replica;
 use fastrand::Rng;
@@ -177,7 +177,7 @@ fn change(rng: &mut Rng, keys: &mut Keys, others: &[Moment]) -> String {
 }
 
 /// Of which records count.
-type Change = fn(&mut Place);
+type Change = fn(&mut LedgerExtent);
 
 fn assert_exact(found: &mut Replica<FakeStandby>, expected: &mut Replica<FakeStandby>, what: &str) {
     // Each process has a number of its own.

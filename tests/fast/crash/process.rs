@@ -10,13 +10,13 @@ use etcd_syncer::ledger::Sizes;
 use etcd_syncer::ledger::checkpoint::Checkpoint;
 use etcd_syncer::pipeline::plan::CompactionPolicy;
 use etcd_syncer::pipeline::plan::auth::Access;
-use etcd_syncer::pipeline::resolve::{DigestKey, Rules, Settings, Version};
+use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings, Rules, Version};
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Judge};
 use etcd_syncer::replica::install::Target;
 use etcd_syncer::replica::standby::{Auth, Leases, Standby};
 use etcd_syncer::replica::{
-    EXACT_REPLAY_MAX, End, Found, Input, Options, Replica, Revisions, Shown,
+    Claimable, EXACT_REPLAY_MAX, End, Input, Replica, ReplicaOptions, Revisions, Shown,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -48,8 +48,8 @@ pub(crate) fn rules() -> Rules {
     Rules::of(Version::new(3, 6, 14)).unwrap()
 }
 
-pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> Settings {
-    Settings {
+pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings {
+    ResolverSettings {
         digest_key,
         lease_ttl_min: 2,
         rules: rules(),
@@ -67,8 +67,8 @@ pub(crate) async fn take_as_it_is<S: Standby + Leases>(standby: S) -> Result<Rep
     take_with(standby, options(Revisions::Same), Shown::default()).await
 }
 
-fn options(revisions: Revisions) -> Options {
-    Options {
+fn options(revisions: Revisions) -> ReplicaOptions {
+    ReplicaOptions {
         stream: STREAM.to_owned(),
         scope: Arc::new(Scope::all()),
         history: HistoryPolicy::Keep,
@@ -86,11 +86,11 @@ fn options(revisions: Revisions) -> Options {
 
 async fn take_with<S: Standby + Leases>(
     standby: S,
-    options: Options,
+    options: ReplicaOptions,
     shown: Shown,
 ) -> Result<Replica<S>, Fatal> {
     let stop = CancellationToken::new();
-    let searching = Found::search(standby, options, (PRIMARY, rules()), &stop, |_| {});
+    let searching = Claimable::search(standby, options, (PRIMARY, rules()), &stop, |_| {});
     let found = searching.await?.unwrap().of_member(MEMBER);
     Ok(found.take(shown, &stop).await?.unwrap())
 }
@@ -102,7 +102,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
 
     /// One that compares the standby's keys with the ledger when somebody asks for that.
     pub(crate) async fn begin_checking(standby: S, setup: Setup) -> Self {
-        let options = Options {
+        let options = ReplicaOptions {
             check_every: Some(Duration::from_secs(3600)),
             ..options(setup.revisions)
         };
@@ -111,14 +111,14 @@ impl<S: Standby + Auth + Leases> Process<S> {
 
     /// One that merges a backlog which would take longer than this.
     pub(crate) async fn begin_merging(standby: S, setup: Setup, after: Duration) -> Self {
-        let options = Options {
+        let options = ReplicaOptions {
             exact_replay_max: after,
             ..options(setup.revisions)
         };
         Self::begin_with(standby, setup, options).await
     }
 
-    async fn begin_with(standby: S, setup: Setup, options: Options) -> Self {
+    async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
         let shown = Shown::default();
         let mut replica = take_with(standby, options, shown.clone()).await.unwrap();
         replica.ledger().set_sizes(setup.sizes);

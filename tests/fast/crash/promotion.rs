@@ -8,12 +8,12 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::LeaseId;
 use etcd_syncer::exit::{Exit, Fatal};
 use etcd_syncer::ledger::Sizes;
-use etcd_syncer::ledger::checkpoint::{Phase, Promotion, Step, StreamRecord};
+use etcd_syncer::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::replica::standby::{Auth as _, Leases as _};
 use etcd_syncer::replica::{Promoting, Revisions, promoted_user, read_record};
 use etcd_syncer::switchover::Advice;
-use etcd_syncer::switchover::opening::{Opened, Primary, open};
+use etcd_syncer::switchover::opening::{Opened, OutgoingPrimary, open};
 use etcd_syncer::switchover::steps::Steps;
 
 use super::process::{self, Process, STREAM, Setup};
@@ -26,7 +26,7 @@ use crate::fast::requests::{
 };
 
 /// It is lost.
-const PRIMARY: Primary = Primary {
+const PRIMARY: OutgoingPrimary = OutgoingPrimary {
     seen: 100,
     can_go_on: false,
 };
@@ -75,7 +75,7 @@ pub(super) async fn promote(way: &Way) -> Result<Opened, Fatal> {
     promote_after(way, PRIMARY).await
 }
 
-pub(super) async fn promote_after(way: &Way, primary: Primary) -> Result<Opened, Fatal> {
+pub(super) async fn promote_after(way: &Way, primary: OutgoingPrimary) -> Result<Opened, Fatal> {
     let mut promoting = fence(way).await?;
     open(
         &mut promoting,
@@ -115,7 +115,7 @@ pub(super) fn begun(way: &Way) -> Option<Promotion> {
 }
 
 /// Keys with their leases, ours aside, and whether the standby is open.
-fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, Step) {
+fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
     let step = begun(way).unwrap().step;
     let state = way.keys.state();
     let ours = reserved::range();
@@ -143,7 +143,7 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     let expected = [("a", 1), ("b", 1), ("d", 0), ("e", 2), ("f", 2)];
     assert_eq!(
         (leases.as_slice(), step),
-        (&expected[..], Step::Open),
+        (&expected[..], PromotionStep::Open),
         "{name}"
     );
     let state = way.keys.state();
@@ -180,7 +180,7 @@ async fn of_two_that_promote_one_goes_on() {
     let opened = [one, two].into_iter().flatten();
     let advice: Vec<Advice> = opened.map(|opened| opened.clients).collect();
     assert!(advice.contains(&Advice::Ahead), "{advice:?}");
-    assert_eq!(end(&way).1, Step::Open);
+    assert_eq!(end(&way).1, PromotionStep::Open);
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,7 +208,7 @@ async fn a_promotion_can_be_taken_back_until_clients_come() {
         if begun(&way).is_none() {
             continue;
         }
-        if is_done || end(&way).1 == Step::Open {
+        if is_done || end(&way).1 == PromotionStep::Open {
             assert!(call > 8, "{call}");
             return;
         }
@@ -231,13 +231,13 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
     promoting.attach_keys().await.unwrap();
     way.keys.clone().revoke(&[LeaseId(2)]).await.unwrap();
 
-    let frozen = Primary {
+    let frozen = OutgoingPrimary {
         can_go_on: true,
         ..PRIMARY
     };
     let refused = promote_after(&way, frozen).await.unwrap_err();
     assert!(refused.message.contains("2 keys ran out"), "{refused}");
-    assert_ne!(end(&way).1, Step::Open);
+    assert_ne!(end(&way).1, PromotionStep::Open);
     let lost = promote(&way.of_another()).await.unwrap().leases;
     assert_eq!((lost.keys, lost.missing), (2, 2));
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::exit::Halt;
 use etcd_syncer::ledger::Sizes;
-use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, Step};
+use etcd_syncer::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::PrimaryState;
 use etcd_syncer::pipeline::scope::Prefixes;
@@ -247,7 +247,11 @@ async fn a_promotion_is_finished_from_every_step() {
         let is_separate = standby.keys.contains_key(&reserved::promotion_key(STREAM));
         assert_eq!(is_separate, phase == "promotion-open", "{phase}");
         drop(standby);
-        assert_eq!(promotion::begun(&way).unwrap().step, Step::Open, "{phase}");
+        assert_eq!(
+            promotion::begun(&way).unwrap().step,
+            PromotionStep::Open,
+            "{phase}"
+        );
     }
 }
 
@@ -266,7 +270,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
             (0..510).map(|number| put(&(number % 30).to_string(), "v", 0))
         ))
         .await;
-    let frozen = opening::Primary {
+    let frozen = opening::OutgoingPrimary {
         seen: 511,
         can_go_on: true,
     };

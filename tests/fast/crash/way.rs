@@ -11,7 +11,7 @@ use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::pipeline::plan::auth::AuthCall;
 use etcd_syncer::pipeline::resolve::Permission;
 use etcd_syncer::replica::standby::{
-    About, Answer, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction,
+    About, Auth, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -202,7 +202,7 @@ fn only<T>(mut answers: Vec<Result<T, Failure>>) -> Result<T, Failure> {
 }
 
 impl Standby for Way {
-    async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }

@@ -10,7 +10,7 @@ mod voters;
 use std::time::Duration;
 
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
-use etcd_syncer::learner::{Cut, Node, ReceiveBuffer};
+use etcd_syncer::learner::{Cut, RaftNode, ReceiveBuffer};
 use etcd_syncer::ledger::Sizes;
 use etcd_syncer::pipeline::{CommittedEntry, Judge, reserved};
 use etcd_syncer::replica::{Input, Revisions};
@@ -112,7 +112,7 @@ impl Simulation {
             fingerprint: checkpoint.fingerprint,
             members: members(),
         };
-        let node = Node::new(MEMBER, cut, []).unwrap();
+        let node = RaftNode::new(MEMBER, cut, []).unwrap();
         let mut learner = ReceiveBuffer::new(node, self.receive_bytes_max);
         let (deliveries, entries) = mpsc::unbounded_channel();
         let (durable, written) = watch::channel(checkpoint.index);

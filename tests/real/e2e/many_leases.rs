@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer::etcd::ids::LeaseId;
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::replica::standby::{Etcd, Leases as _};
 use tokio::sync::watch;
 
@@ -43,7 +43,7 @@ fn ttl(id: i64) -> i64 {
 
 /// Grants the leases, and puts a key on each.
 async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
-    let mut etcd = standby(cluster.client_endpoints(), Session::new(None));
+    let mut etcd = standby(cluster.client_endpoints(), AuthSession::new(None));
     let client = cluster.client().await?;
     let mut leases: Vec<(LeaseId, i64)> = (1..=count).map(|id| (LeaseId(id), ttl(id))).collect();
     // The short ones last, as nobody renews them yet.
@@ -68,7 +68,7 @@ async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
 /// those come first that would end first.
 async fn renew(mut place: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
     let at = |place: &mut watch::Receiver<Vec<String>>| -> Etcd {
-        standby(place.borrow_and_update().clone(), Session::new(None))
+        standby(place.borrow_and_update().clone(), AuthSession::new(None))
     };
     let mut etcd = at(&mut place);
     let lasts = |id: i64| Duration::from_secs(ttl(id).unsigned_abs());

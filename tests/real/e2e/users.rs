@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions};
 use etcd_syncer::etcd::base64;
 use etcd_syncer::etcd::secret::{Credentials, Secret};
-use etcd_syncer::etcd::session::Session;
+use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::pipeline::plan::auth::Store;
 use etcd_syncer::replica::standby::{Etcd, read_store};
 use serde_json::Value;
@@ -64,7 +64,7 @@ fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> Etcd {
         name: name.to_owned(),
         password: Secret::new(word.to_owned()),
     });
-    standby(cluster.client_endpoints(), Session::new(credentials))
+    standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
 /// A client that is somebody if the cluster asks for that.

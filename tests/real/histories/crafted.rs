@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
 use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, RequestHeader};
-use etcd_syncer::pipeline::resolve::Outcome::Effect;
-use etcd_syncer::pipeline::resolve::{Cause, Problem};
+use etcd_syncer::pipeline::resolve::EntryOutcome::Effect;
+use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem};
 
 use crate::harness::{Version, on};
 use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
@@ -472,7 +472,7 @@ async fn former_records_are_seen_by_3_5() -> Result<()> {
                     ensure!((resolved.outcome == Effect) == has_root, "{fed:?}");
                     cause == Some(Cause::FormerRecord)
                 }
-                Fed::Halted(problem) => matches!(problem, Problem::MembersDisagree(_)),
+                Fed::Halted(problem) => matches!(problem, ResolveProblem::MembersDisagree(_)),
             };
             let is_old = version == Version::V3_5;
             // What the record that is current says, or what the former one says. A member forgets that
@@ -532,7 +532,7 @@ async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
             };
             let is_there = picture.keys.contains_key("m".as_bytes());
             ensure!(is_there != loses, "{name} on {version}: {:?}", picture.keys);
-            let is_told = matches!(halted, Some(Problem::CompactionLosesKeys { .. }));
+            let is_told = matches!(halted, Some(ResolveProblem::CompactionLosesKeys { .. }));
             ensure!(is_told == loses, "{name} on {version}: {halted:?}");
         }
     }

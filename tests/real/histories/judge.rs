@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::pipeline::entry::{self, Committed, Entry, Header};
 use etcd_syncer::pipeline::resolve::{
-    Change, DigestKey, Outcome, Position, PrimaryState, Problem, Resolution, Resolved, Rules,
-    Settings, Value, Values, Version,
+    Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution, ResolveProblem, Resolved,
+    ResolverSettings, Rules, Value, Values, Version,
 };
 
 use crate::real::histories::picture::{Kv, Picture};
@@ -67,7 +67,7 @@ const EFFECT: &str = "effect";
 #[derive(Debug)]
 pub(crate) enum Fed {
     Taken(Box<Resolved>),
-    Halted(Problem),
+    Halted(ResolveProblem),
 }
 
 /// A resolver with what a standby would hold, and a memory of everything.
@@ -93,7 +93,7 @@ pub(crate) fn rules(release: &str) -> Result<Rules> {
 
 impl Judge {
     pub(crate) fn new(release: &str, view: View, lease_ttl_min: i64) -> Result<Self> {
-        let settings = Settings {
+        let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min,
             rules: rules(release)?,
@@ -181,8 +181,8 @@ impl Judge {
 
     fn count(&mut self, resolved: &Resolved, read: bool) {
         let outcome = match resolved.outcome {
-            Outcome::Effect => EFFECT,
-            Outcome::None(reason) => reason,
+            EntryOutcome::Effect => EFFECT,
+            EntryOutcome::None(reason) => reason,
         };
         let count = self.tally.entries.entry((resolved.kind, outcome));
         *count.or_default() += 1;

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::etcd::wal;
-use etcd_syncer::pipeline::resolve::{DigestKey, Settings};
+use etcd_syncer::pipeline::resolve::{DigestKey, ResolverSettings};
 use etcd_syncer::replay::offline::committed;
 use etcd_syncer::snapshot::{self, DbFile};
 
@@ -42,7 +42,7 @@ pub(crate) fn differences(
     }
     let file = DbFile::open(&dir.join("member/snap/db"))?;
     let contents = snapshot::read(&file)?;
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: DigestKey::new(&[1; 32]),
         lease_ttl_min: 0,
         rules: rules(release)?,

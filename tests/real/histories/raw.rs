@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
 use etcd_syncer::etcd::pb::etcdpb::{InternalRaftRequest as Request, RequestHeader};
 use etcd_syncer::pipeline::entry::Committed;
-use etcd_syncer::pipeline::resolve::{Cause, Problem, Resolved};
+use etcd_syncer::pipeline::resolve::{Cause, ResolveProblem, Resolved};
 use prost::Message as _;
 
 use crate::real::histories::compare;
@@ -76,7 +76,7 @@ pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
                 judge = before;
             }
             Fed::Taken(_) => made.requests.push(request),
-            Fed::Halted(Problem::Poison(_)) => made.poison += 1,
+            Fed::Halted(ResolveProblem::Poison(_)) => made.poison += 1,
             Fed::Halted(problem) => made.undecided.push(problem.to_string()),
         }
     }
@@ -203,7 +203,7 @@ pub(crate) async fn check(bench: &mut Bench, requests: &[Request]) -> Result<(Ve
             Fed::Halted(problem) => problem,
         };
         *judge.tally.halts.entry(problem.to_string()).or_default() += 1;
-        let is_poison = matches!(problem, Problem::Poison(_));
+        let is_poison = matches!(problem, ResolveProblem::Poison(_));
         let found = match &outcome {
             Outcome::Applied { .. } if is_poison => {
                 vec![format!("no crash on {at}: {}", show(request))]

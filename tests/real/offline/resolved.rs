@@ -7,7 +7,7 @@ use etcd_client::Client;
 use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry;
 use etcd_syncer::pipeline::resolve::{
-    DigestKey, Position, PrimaryState, Rules, Settings, Value, Version as Release,
+    DigestKey, Position, PrimaryState, ResolverSettings, Rules, Value, Version as Release,
 };
 use etcd_syncer::replay::offline::{Compared, Effects, Recovery};
 
@@ -43,7 +43,7 @@ impl Content {
         for committed in entries()? {
             compared.look_at(&committed?.entry);
         }
-        let settings = Settings {
+        let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min: 2,
             rules: Rules::of(Release::parse(&release).context("a release")?)?,

@@ -27,7 +27,7 @@ async fn host_names_match_as_in_go() {
     ] {
         let server = world.tls("server", &Wanted::new("common.name", &[named]));
         let server_name = Some(host.to_owned());
-        let client = Tls::load(Settings {
+        let client = Tls::load(TlsSettings {
             server_name,
             ..client.clone()
         })
@@ -49,13 +49,13 @@ async fn pem_blocks_that_touch_are_all_read() {
     for joint in ["", " ", "\u{feff}", "\r\n\u{feff}"] {
         fs::write(&cas, [other.trim(), &ca].join(joint)).unwrap();
         fs::write(&both, [cert.trim(), &key].join(joint)).unwrap();
-        let client = Tls::load(Settings {
+        let client = Tls::load(TlsSettings {
             pair: Some(Pair {
                 cert: both.clone(),
                 key: both.clone(),
             }),
             trusted_ca: Some(cas.clone()),
-            ..Settings::new(Link::Peer)
+            ..TlsSettings::new(Link::Peer)
         });
         let said = talk(Some(&client.unwrap()), Some(&server)).await;
         assert_eq!(said, ["!", "?"], "{joint:?}");

@@ -8,7 +8,7 @@ mod words;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer::tls::{Link, Pair, Settings, Stream, Target, Tls};
+use etcd_syncer::tls::{Link, Pair, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -41,13 +41,13 @@ impl World {
     }
 
     /// What an end of a peer link is set up with.
-    fn settings(&self, name: &str, wanted: &Wanted) -> Settings {
+    fn settings(&self, name: &str, wanted: &Wanted) -> TlsSettings {
         let files = self.ca.issue(wanted, self.folder(), name).unwrap();
-        Settings {
+        TlsSettings {
             pair: Some(pair(files)),
             trusted_ca: Some(self.path("ca.crt")),
             our_host: Some("127.0.0.1".to_owned()),
-            ..Settings::new(Link::Peer)
+            ..TlsSettings::new(Link::Peer)
         }
     }
 

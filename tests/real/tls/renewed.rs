@@ -1,13 +1,13 @@
 //! Certificates that are replaced while they are in use.
 
-use etcd_syncer::tls::{Alarm, Settings};
+use etcd_syncer::tls::{Alarm, TlsSettings};
 
 use super::*;
 use crate::harness::eventually;
 
 /// What our server says of itself to somebody who trusts only certificates for this host.
 async fn is_for(server: &Tls, world: &World, host: &str) -> bool {
-    let client = Settings {
+    let client = TlsSettings {
         server_name: Some(host.to_owned()),
         ..world.settings("client", &good("client"))
     };
@@ -102,7 +102,7 @@ async fn a_link_that_points_elsewhere_is_followed() {
         let data = Path::new("..data").join(file);
         std::os::unix::fs::symlink(data, world.path(file)).unwrap();
     }
-    let server = Tls::load(Settings {
+    let server = Tls::load(TlsSettings {
         pair: Some(Pair {
             cert: world.path("tls.crt"),
             key: world.path("tls.key"),

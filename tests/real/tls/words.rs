@@ -2,7 +2,7 @@
 
 use etcd_syncer::exit::with_causes;
 use etcd_syncer::peer::members;
-use etcd_syncer::tls::{Link, MinVersion, Settings, Stream, Target, Tls};
+use etcd_syncer::tls::{Link, MinVersion, Stream, Target, Tls, TlsSettings};
 use tokio::net::TcpListener;
 
 use super::*;
@@ -84,7 +84,7 @@ async fn a_signer_that_is_not_trusted_is_named() {
     let other = Authority::new("another CA").unwrap();
     let files = other.issue(&good("x"), world.folder(), "theirs").unwrap();
     let whose = format!("our certificate {}", files.cert.display());
-    let settings = Settings {
+    let settings = TlsSettings {
         pair: Some(pair(files)),
         ..world.settings("unused", &good("x"))
     };
@@ -120,7 +120,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     let list = world.path("revoked.pem");
     world.ca.revoke(&[7, revoked.serial], &list).unwrap();
     let ours = world.settings("ours", &good("ours"));
-    let strict = Settings {
+    let strict = TlsSettings {
         revoked: Some(list.clone()),
         ..ours.clone()
     };
@@ -134,7 +134,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     let others = world.tls("others", &good("x"));
     assert_eq!(talk(Some(&others), Some(&ours_strict)).await, ["!", "?"]);
 
-    let by_name = Settings {
+    let by_name = TlsSettings {
         allowed_names: vec!["etcd".to_owned(), "member".to_owned()],
         ..ours.clone()
     };
@@ -144,7 +144,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
         "the certificate of the client is for \"x\", and --peer-cert-allowed-cn lets in only etcd, \
          member"
     );
-    let by_host = Settings {
+    let by_host = TlsSettings {
         allowed_hosts: vec!["a.example".to_owned()],
         ..ours.clone()
     };
@@ -154,7 +154,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
         "the certificate of the client is for 127.0.0.1, etcd.example, and \
          --peer-cert-allowed-hostname lets in only a.example"
     );
-    let both = Settings {
+    let both = TlsSettings {
         allowed_names: vec!["x".to_owned()],
         allowed_hosts: vec!["etcd.example".to_owned()],
         ..ours
@@ -167,12 +167,12 @@ async fn revoked_and_unwanted_certificates_are_refused() {
 async fn a_certificate_that_is_missing_is_asked_for() {
     let world = World::new();
     let server = world.tls("server", &good("server"));
-    let client = Settings {
+    let client = TlsSettings {
         trusted_ca: Some(world.path("ca.crt")),
-        ..Settings::new(Link::Standby)
+        ..TlsSettings::new(Link::Standby)
     };
     for min_version in [MinVersion::Tls12, MinVersion::Tls13] {
-        let client = Tls::load(Settings {
+        let client = Tls::load(TlsSettings {
             min_version,
             ..client.clone()
         });
@@ -293,7 +293,7 @@ fn files_that_cannot_be_used_are_named() {
     let other = world.settings("b", &good("b"));
     let (a, b) = (settings.pair.clone().unwrap(), other.pair.unwrap());
     let load = |pair: Pair| {
-        let settings = Settings {
+        let settings = TlsSettings {
             pair: Some(pair),
             ..settings.clone()
         };

@@ -12,12 +12,12 @@ pub struct Given(BTreeMap<String, Told>);
 #[derive(Clone, Debug)]
 struct Told {
     may_log_in: bool,
-    password: Held,
+    password: StandbyPassword,
 }
 
 /// A user's password in the standby.
 #[derive(Clone, Debug)]
-pub(super) enum Held {
+pub(super) enum StandbyPassword {
     /// This, which is never [`Password::None`] or an empty one.
     Password(Password),
     /// A random password, or none at all: the user cannot log in with it.
@@ -50,7 +50,7 @@ impl Given {
         match call {
             AuthCall::AddUser { name, first } => {
                 let may_log_in = *first != FirstPassword::Nothing;
-                let password = Held::Unusable;
+                let password = StandbyPassword::Unusable;
                 let told = Told {
                     may_log_in,
                     password,
@@ -60,7 +60,9 @@ impl Given {
             AuthCall::DeleteUser { name } => {
                 self.0.remove(name);
             }
-            AuthCall::SetPassword { name, password } => self.set(name, Held::of(password)),
+            AuthCall::SetPassword { name, password } => {
+                self.set(name, StandbyPassword::of(password))
+            }
             AuthCall::Enable
             | AuthCall::Disable
             | AuthCall::GrantRole { .. }
@@ -79,7 +81,7 @@ impl Given {
             AuthCall::AddUser { name, .. } | AuthCall::DeleteUser { name } => {
                 self.0.remove(name);
             }
-            AuthCall::SetPassword { name, .. } => self.set(name, Held::Unsure),
+            AuthCall::SetPassword { name, .. } => self.set(name, StandbyPassword::Unsure),
             AuthCall::Enable
             | AuthCall::Disable
             | AuthCall::GrantRole { .. }
@@ -91,7 +93,7 @@ impl Given {
         }
     }
 
-    fn set(&mut self, name: &str, password: Held) {
+    fn set(&mut self, name: &str, password: StandbyPassword) {
         if let Some(told) = self.0.get_mut(name) {
             told.password = password;
         }
@@ -104,10 +106,10 @@ impl Given {
     }
 
     /// The user's password; unsure for an unknown user.
-    pub(super) fn held(&self, name: &str) -> &Held {
+    pub(super) fn held(&self, name: &str) -> &StandbyPassword {
         self.0
             .get(name)
-            .map_or(&Held::Unsure, |told| &told.password)
+            .map_or(&StandbyPassword::Unsure, |told| &told.password)
     }
 }
 
@@ -115,14 +117,14 @@ impl Told {
     fn of(user: &User, is_carried: bool) -> Self {
         let may_log_in = may_log_in(user);
         let password = match &user.password {
-            Password::None => Held::Unusable,
-            Password::Hash(hash) if hash.expose().is_empty() => Held::Unusable,
-            _ if !may_log_in || user.password.is_empty_clear() => Held::Unusable,
+            Password::None => StandbyPassword::Unusable,
+            Password::Hash(hash) if hash.expose().is_empty() => StandbyPassword::Unusable,
+            _ if !may_log_in || user.password.is_empty_clear() => StandbyPassword::Unusable,
             password @ (Password::Hash(_) | Password::Clear(_) | Password::Digest(_)) => {
                 if is_carried {
-                    Held::Password(password.clone())
+                    StandbyPassword::Password(password.clone())
                 } else {
-                    Held::Without(password.clone())
+                    StandbyPassword::Without(password.clone())
                 }
             }
         };
@@ -133,7 +135,7 @@ impl Told {
     }
 }
 
-impl Held {
+impl StandbyPassword {
     fn of(password: &NewPassword) -> Self {
         match password {
             NewPassword::Random | NewPassword::Ours => Self::Unusable,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::given::{Held, may_log_in};
+use super::given::{StandbyPassword, may_log_in};
 use super::{AuthCall, FirstPassword, Given, NewPassword, Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
@@ -272,7 +272,7 @@ impl Draft<'_> {
 
     fn password(&mut self, name: &str, wanted: &User, is_new: bool) {
         let held = if is_new {
-            &Held::Unusable
+            &StandbyPassword::Unusable
         } else {
             self.given.held(name)
         };

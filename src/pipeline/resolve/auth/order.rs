@@ -10,19 +10,19 @@ use bytes::Bytes;
 use itertools::Itertools as _;
 
 use super::state::{Permission, Role};
-use crate::pipeline::resolve::error::Problem;
+use crate::pipeline::resolve::error::ResolveProblem;
 
 /// Grants a permission to a role.
 ///
 /// # Source
 /// etcd `server/auth/store.go`, `RoleGrantPermission`.
-pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), Problem> {
+pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProblem> {
     let same_range = |old: &Permission| old.range_end == new.range_end;
     let first = role.permissions.partition_point(|old| old.key < new.key);
     let after = role.permissions.partition_point(|old| old.key <= new.key);
     let of_key = role.permissions.get(first..after).unwrap_or_default();
     if role.unordered.contains(&new.key) && of_key.iter().any(same_range) {
-        return Err(Problem::Undecided(
+        return Err(ResolveProblem::Undecided(
             "the role holds several permissions of this key in an unknown order",
         ));
     }

@@ -6,7 +6,7 @@ use super::interval::{self, Interval};
 use super::state::{AuthState, User};
 use super::tree::{Ties, Tree};
 use crate::pipeline::entry::Header;
-use crate::pipeline::resolve::error::Problem;
+use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::rules::Rules;
 
 /// Why a request is refused, as a fixed phrase.
@@ -71,7 +71,7 @@ impl Access<'_> {
         key: &Bytes,
         range_end: &Bytes,
         right: Right,
-    ) -> Result<Result<(), Refusal>, Problem> {
+    ) -> Result<Result<(), Refusal>, ResolveProblem> {
         if !self.auth.enabled {
             return Ok(Ok(()));
         }
@@ -97,7 +97,7 @@ impl Access<'_> {
         key: &Bytes,
         range_end: &Bytes,
         right: Right,
-    ) -> Result<bool, Problem> {
+    ) -> Result<bool, ResolveProblem> {
         let wanted = Interval::of(key, range_end);
         // In the order in which the primary puts them into its tree.
         let roles = || {
@@ -114,7 +114,7 @@ impl Access<'_> {
             return Ok(interval::cover(&intervals, &wanted));
         }
         if roles().any(|role| !role.unordered.is_empty()) {
-            return Err(Problem::Undecided(
+            return Err(ResolveProblem::Undecided(
                 "an inverted range is checked against permissions in an unknown order",
             ));
         }

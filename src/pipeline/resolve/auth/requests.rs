@@ -11,7 +11,7 @@ use super::{ROOT, order};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::Secret;
-use crate::pipeline::resolve::error::Problem;
+use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::rules::Rules;
 
 /// A request that changes the auth store, for which role root is needed.
@@ -30,7 +30,8 @@ pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
     RevokePermission(&'a etcdpb::AuthRoleRevokePermissionRequest),
 }
 
-pub(in crate::pipeline::resolve) type Decided = Result<Result<AuthChange, &'static str>, Problem>;
+pub(in crate::pipeline::resolve) type Decided =
+    Result<Result<AuthChange, &'static str>, ResolveProblem>;
 
 pub(in crate::pipeline::resolve) fn decide(
     auth: &AuthState,
@@ -38,7 +39,7 @@ pub(in crate::pipeline::resolve) fn decide(
     request: AdminRequest<'_>,
 ) -> Decided {
     if auth.revision == u64::MAX {
-        return Err(Problem::Overflow("the auth revision"));
+        return Err(ResolveProblem::Overflow("the auth revision"));
     }
     match request {
         AdminRequest::Enable => Ok(enable(auth)),
@@ -143,7 +144,7 @@ fn change_password(
         return Ok(Err(NO_USER));
     };
     if user.login == Login::Unspecified && rules.optionless_change_crashes {
-        return Err(Problem::Poison(
+        return Err(ResolveProblem::Poison(
             "the password of a user stored by etcd 3.3 is changed",
         ));
     }
@@ -163,13 +164,13 @@ fn change_password(
 }
 
 /// The password that a request sets; None if its hash cannot be read.
-fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Option<Password>, Problem> {
+fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Option<Password>, ResolveProblem> {
     if rules.passwords_come_hashed && (clear.is_empty() || !hashed.is_empty()) {
         let hash = base64::decode(hashed);
         return Ok(hash.map(|hash| Password::Hash(Secret::new(hash))));
     }
     if clear.len() > HASHED_BYTES_MAX {
-        return Err(Problem::Undecided(
+        return Err(ResolveProblem::Undecided(
             "whether a password of more than 72 bytes is refused depends on the build of etcd",
         ));
     }
@@ -252,9 +253,9 @@ fn grant_permission(
     let role = auth.roles.get(&request.name);
     let Some(perm) = &request.perm else {
         return match role {
-            Some(_) if !rules.missing_permission_refused => {
-                Err(Problem::Poison("a permission is granted that is not given"))
-            }
+            Some(_) if !rules.missing_permission_refused => Err(ResolveProblem::Poison(
+                "a permission is granted that is not given",
+            )),
             Some(_) | None => Ok(Err("permission is not given")),
         };
     };

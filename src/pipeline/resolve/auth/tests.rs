@@ -7,7 +7,7 @@ use super::interval::{Interval, cover};
 use super::order::{grant, revoke};
 use super::tree::{Ties, Tree};
 use super::*;
-use crate::pipeline::resolve::error::Problem;
+use crate::pipeline::resolve::error::ResolveProblem;
 
 fn interval((key, end): (&'static str, &'static str)) -> Interval {
     Interval::of(&key.into(), &end.into())
@@ -182,7 +182,10 @@ fn the_order_of_seven_depends_on_the_build_of_etcd() {
     all.push(permission(0, "a", ""));
     let mut role = granted(&all);
     let problem = grant(&mut role, permission(1, "k", "z"));
-    assert!(matches!(problem, Err(Problem::Undecided(_))), "{problem:?}");
+    assert!(
+        matches!(problem, Err(ResolveProblem::Undecided(_))),
+        "{problem:?}"
+    );
     // Neither of the two can be replaced by this one.
     assert_eq!(grant(&mut role, permission(1, "k", "y")), Ok(()));
     assert_eq!(role.permissions().len(), 8);

@@ -41,8 +41,8 @@ fn new(version: &str) -> Fixture {
     let mut f = Fixture::new();
     f.state.set_rules(rules_of(version));
     // The release was the same all along.
-    assert_eq!(f.done(raise(9, CORRUPT)).outcome, Outcome::Effect);
-    assert_eq!(f.done(clear(9, CORRUPT)).outcome, Outcome::Effect);
+    assert_eq!(f.done(raise(9, CORRUPT)).outcome, EntryOutcome::Effect);
+    assert_eq!(f.done(clear(9, CORRUPT)).outcome, EntryOutcome::Effect);
     f
 }
 
@@ -85,7 +85,7 @@ fn the_set_of_alarms_follows_the_requests() {
             .raised()
             .eq([(member, kind)])
     );
-    assert_eq!(resolved.outcome, Outcome::Effect);
+    assert_eq!(resolved.outcome, EntryOutcome::Effect);
     f.nothing(raise(1, NO_SPACE), "alarm is raised already");
     f.nothing(clear(2, NO_SPACE), "alarm is not raised");
     f.nothing(clear(1, CORRUPT), "alarm is not raised");
@@ -116,7 +116,7 @@ fn alarms_of_undefined_types() {
         match f.try_with(raise(member, kind), &Values::default()) {
             Ok(Resolution::Done(resolved)) => {
                 assert!(!f.changes(put_op()).is_empty(), "no layer");
-                Some(resolved.outcome == Outcome::Effect)
+                Some(resolved.outcome == EntryOutcome::Effect)
             }
             Ok(Resolution::NeedsValues(_)) | Err(_) => None,
         }
@@ -149,9 +149,9 @@ fn no_space_stops_what_takes_space() {
         );
         f.changes(run(vec![op(delete("a", ""))], vec![]));
         f.changes(Op::DeleteRange(delete("c", "")));
-        assert_eq!(f.done(revoke(7)).outcome, Outcome::Effect);
-        assert_eq!(f.done(compact(3)).outcome, Outcome::Effect);
-        assert_eq!(f.done(add_role("r")).outcome, Outcome::Effect);
+        assert_eq!(f.done(revoke(7)).outcome, EntryOutcome::Effect);
+        assert_eq!(f.done(compact(3)).outcome, EntryOutcome::Effect);
+        assert_eq!(f.done(add_role("r")).outcome, EntryOutcome::Effect);
     }
 }
 
@@ -202,13 +202,13 @@ fn corruption_stops_the_keyspace_and_leases() {
         ] {
             f.nothing(op, "corrupt alarm");
         }
-        assert_eq!(f.done(add_role("r")).outcome, Outcome::Effect);
+        assert_eq!(f.done(add_role("r")).outcome, EntryOutcome::Effect);
         let add = Op::AuthUserAdd(AuthUserAddRequest {
             name: "u".into(),
             ..AuthUserAddRequest::default()
         });
-        assert_eq!(f.done(add).outcome, Outcome::Effect);
-        assert_eq!(f.done(clear(1, CORRUPT)).outcome, Outcome::Effect);
+        assert_eq!(f.done(add).outcome, EntryOutcome::Effect);
+        assert_eq!(f.done(clear(1, CORRUPT)).outcome, EntryOutcome::Effect);
         f.changes(put_op());
     }
 }
@@ -241,7 +241,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     };
     assert_eq!(resolved.disagreement, disagreement(vec![single("a")]));
     let resolved = f.done(add_role("r"));
-    assert_eq!(resolved.outcome, Outcome::Effect);
+    assert_eq!(resolved.outcome, EntryOutcome::Effect);
     assert_eq!(resolved.disagreement, disagreement(vec![]));
     f.nothing(put_op(), "no space alarm");
 
@@ -251,7 +251,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     f.done(clear(1, CORRUPT));
     f.header = root_header();
     let resolved = f.done(put_op());
-    assert_eq!(resolved.outcome, Outcome::Effect);
+    assert_eq!(resolved.outcome, EntryOutcome::Effect);
     assert_eq!(resolved.disagreement, disagreement(vec![single("a")]));
 }
 
@@ -299,7 +299,10 @@ fn up_to_3_5_layers_are_not_known_once_a_member_started() {
     f.done(raise(1, NO_SPACE));
     f.nothing(published(), "cluster information");
     let problem = f.halts(Op::DeleteRange(delete("a", "")));
-    assert!(matches!(problem, Problem::MembersDisagree(_)), "{problem}");
+    assert!(
+        matches!(problem, ResolveProblem::MembersDisagree(_)),
+        "{problem}"
+    );
     // Where all ways lead to the same the stream goes on.
     f.nothing(put_op(), "no space alarm");
     // Clearing it makes all members equal.

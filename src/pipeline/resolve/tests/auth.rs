@@ -150,7 +150,7 @@ impl Fixture {
         let before = self.state.auth().clone();
         let revision = self.state.position().revision;
         let resolved = self.done(op);
-        assert_eq!(resolved.outcome, Outcome::Effect);
+        assert_eq!(resolved.outcome, EntryOutcome::Effect);
         assert_eq!(resolved.revision, revision);
         assert!(resolved.keys().is_empty());
         assert_eq!(self.state.auth().revision(), before.revision() + 1);
@@ -317,7 +317,7 @@ fn permissions_change_as_asked() {
     };
     f.nothing(without(), "permission is not given");
     f.state.set_rules(rules_of("3.4.24"));
-    assert!(matches!(f.halts(without()), Problem::Poison(_)));
+    assert!(matches!(f.halts(without()), ResolveProblem::Poison(_)));
     assert_eq!(
         permissions(&mut f, permit("r", READ, "m", "k")),
         [(2, "k".into()), (0, "m".into())]
@@ -566,7 +566,7 @@ fn a_lease_with_keys_of_others_is_out_of_bounds() {
         f.changes(Op::DeleteRange(delete("b", "")));
         f.login("u");
         f.changes(in_txn());
-        assert_eq!(f.done(revoke(7)).outcome, Outcome::Effect);
+        assert_eq!(f.done(revoke(7)).outcome, EntryOutcome::Effect);
     }
 }
 
@@ -586,7 +586,7 @@ fn old_credentials_of_an_admin_revoke_leases_in_newer_releases() {
         if is_refused {
             f.nothing(revoke(7), "auth revision is old");
         } else {
-            assert_eq!(f.done(revoke(7)).outcome, Outcome::Effect, "{version}");
+            assert_eq!(f.done(revoke(7)).outcome, EntryOutcome::Effect, "{version}");
         }
     }
 }
@@ -595,9 +595,13 @@ fn old_credentials_of_an_admin_revoke_leases_in_newer_releases() {
 fn grants_and_compactions_need_no_rights() {
     let mut f = Fixture::secured("3.5.33");
     f.header = Header::default();
-    assert_eq!(f.done(grant(8, 60)).outcome, Outcome::Effect);
-    assert_eq!(f.done(revoke(8)).outcome, Outcome::Effect, "it has no keys");
-    assert_eq!(f.done(compact(2)).outcome, Outcome::Effect);
+    assert_eq!(f.done(grant(8, 60)).outcome, EntryOutcome::Effect);
+    assert_eq!(
+        f.done(revoke(8)).outcome,
+        EntryOutcome::Effect,
+        "it has no keys"
+    );
+    assert_eq!(f.done(compact(2)).outcome, EntryOutcome::Effect);
 }
 
 #[test]
@@ -619,13 +623,13 @@ fn only_the_proposer_needs_rights_for_top_level_ranges() {
     for ask in asks() {
         let mut f = Fixture::secured("3.6.14");
         let resolved = f.done(ask.clone());
-        assert_eq!(resolved.outcome, Outcome::Effect);
+        assert_eq!(resolved.outcome, EntryOutcome::Effect);
         assert_eq!(resolved.disagreement, Some(disagreement.clone()));
 
         let mut f = Fixture::secured("3.6.14");
         f.state.set_voters(1);
         let resolved = f.done(ask.clone());
-        assert_eq!(resolved.outcome, Outcome::None("permission denied"));
+        assert_eq!(resolved.outcome, EntryOutcome::None("permission denied"));
         assert_eq!(resolved.disagreement, Some(disagreement.clone()));
 
         Fixture::secured("3.7.1").denied(ask);
@@ -727,7 +731,7 @@ fn passwords_come_in_three_forms() {
     f.state.set_rules(rules_of("3.4.23"));
     f.auth_changes(add(&"p".repeat(72), "", None));
     let problem = f.halts(change_password("u", &"p".repeat(73), ""));
-    assert!(matches!(problem, Problem::Undecided(_)), "{problem}");
+    assert!(matches!(problem, ResolveProblem::Undecided(_)), "{problem}");
 }
 
 #[test]
@@ -770,7 +774,7 @@ fn changing_a_password_depends_on_how_the_user_was_made() {
     );
     assert_eq!(changed("3.4.23", Login::Unspecified, clear()), to(p()));
     let crash = changed("3.5.7", Login::Unspecified, hashed());
-    assert!(matches!(crash, Err(Problem::Poison(_))), "{crash:?}");
+    assert!(matches!(crash, Err(ResolveProblem::Poison(_))), "{crash:?}");
 }
 
 #[test]
@@ -811,10 +815,13 @@ fn a_deleted_admin_may_still_be_seen() {
         f.auth_changes(delete_user("u"));
         f.login("u");
         if version.starts_with("3.5.3") {
-            assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
+            assert_eq!(
+                f.halts(add_role("x")),
+                ResolveProblem::MembersDisagree(SEEN)
+            );
             assert_eq!(
                 f.halts(Op::Put(put("x", ""))),
-                Problem::MembersDisagree(SEEN)
+                ResolveProblem::MembersDisagree(SEEN)
             );
         } else {
             f.nothing(add_role("x"), "user name not found");
@@ -834,7 +841,10 @@ fn a_former_record_needs_others_written_around_the_change() {
     // b comes before u, and is written after it.
     f.auth_changes(add_user("b", ""));
     f.login("u");
-    assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
+    assert_eq!(
+        f.halts(add_role("x")),
+        ResolveProblem::MembersDisagree(SEEN)
+    );
     // The rights that u has through other roles do not depend on the record.
     f.changes(Op::Put(put("k1", "")));
 
@@ -855,7 +865,10 @@ fn a_former_record_outlives_an_upgrade() {
     f.auth_changes(add_user("b", ""));
     f.state.set_rules(rules_of("3.5.33"));
     f.login("u");
-    assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
+    assert_eq!(
+        f.halts(add_role("x")),
+        ResolveProblem::MembersDisagree(SEEN)
+    );
 }
 
 /// Who goes on from a ledger is as careful as who saw it all.
@@ -871,7 +884,10 @@ fn a_former_record_outlives_a_restart() {
     f.denied(add_role("x"));
     f.state.apply(&change);
     f.login("u");
-    assert_eq!(f.halts(add_role("x")), Problem::MembersDisagree(SEEN));
+    assert_eq!(
+        f.halts(add_role("x")),
+        ResolveProblem::MembersDisagree(SEEN)
+    );
 }
 
 #[test]
@@ -887,7 +903,7 @@ fn a_new_admin_may_not_be_seen_yet() {
     }
     f.login("u");
     let resolved = f.done(add_role("x"));
-    assert_eq!(resolved.outcome, Outcome::Effect);
+    assert_eq!(resolved.outcome, EntryOutcome::Effect);
     let cause = resolved.disagreement.map(|disagreement| disagreement.cause);
     assert_eq!(cause, Some(Cause::FormerRecord));
 }

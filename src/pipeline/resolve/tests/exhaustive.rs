@@ -1,7 +1,7 @@
 //! Every history of up to four ops over two keys and two leases: each put, delete, grant, revoke
 //! and compaction, and one Txn for each way in which requests of a Txn can meet.
 
-use super::harness::{Step, Trio};
+use super::harness::{Continuation, Trio};
 use super::*;
 
 fn value_compare(result: i32, key: &'static str, value: &'static str) -> Compare {
@@ -99,7 +99,7 @@ fn extend(trio: &Trio, alphabet: &[Op], left: usize, nodes: &mut usize) {
     for op in alphabet {
         let mut next = trio.clone();
         *nodes += 1;
-        if next.feed(op) == Step::Continues {
+        if next.feed(op) == Continuation::Continues {
             extend(&next, alphabet, left - 1, nodes);
         }
     }

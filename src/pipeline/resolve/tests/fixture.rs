@@ -52,7 +52,11 @@ impl Fixture {
         fixture
     }
 
-    pub(super) fn try_with(&mut self, op: Op, values: &Values) -> Result<Resolution, Problem> {
+    pub(super) fn try_with(
+        &mut self,
+        op: Op,
+        values: &Values,
+    ) -> Result<Resolution, ResolveProblem> {
         let index = self.state.position().index.next();
         let entry = Entry {
             header: self.header.clone(),
@@ -70,7 +74,7 @@ impl Fixture {
         }
     }
 
-    pub(super) fn halts(&mut self, op: Op) -> Problem {
+    pub(super) fn halts(&mut self, op: Op) -> ResolveProblem {
         let before = format!("{:?}", self.state);
         let problem = self.try_with(op, &Values::default()).expect_err("halts");
         assert_eq!(format!("{:?}", self.state), before);
@@ -87,7 +91,7 @@ impl Fixture {
             revision: before.revision,
             compact_revision: before.compact_revision,
             kind,
-            outcome: Outcome::None(reason),
+            outcome: EntryOutcome::None(reason),
             disagreement: None,
             change: Change {
                 alarms: resolved.change.alarms.clone(),
@@ -101,7 +105,7 @@ impl Fixture {
     pub(super) fn changes(&mut self, op: Op) -> Keys {
         let before = self.state.position().revision;
         let resolved = self.done(op);
-        assert_eq!(resolved.outcome, Outcome::Effect);
+        assert_eq!(resolved.outcome, EntryOutcome::Effect);
         assert_eq!(resolved.revision.0, before.0 + 1);
         assert!(resolved.change.leases.is_empty());
         resolved.keys()

@@ -209,7 +209,7 @@ type Way = (Gates, bool);
 impl Run {
     fn new(release: Release, voters: usize) -> Self {
         let version = Version::new(3, release.0, release.1);
-        let settings = Settings {
+        let settings = ResolverSettings {
             rules: Rules::of(version).expect("is known"),
             voters,
             ..settings()
@@ -262,22 +262,22 @@ impl Run {
         let is_former = self.state.former.may_be_seen(&header.username);
         let resolved = match resolve(&mut self.state, &self.standby, &header, op) {
             Ok(resolved) => resolved,
-            Err(Problem::Poison(_)) => {
+            Err(ResolveProblem::Poison(_)) => {
                 assert!(crashes, "{op:?}");
                 return false;
             }
-            Err(Problem::MembersDisagree(_)) => {
+            Err(ResolveProblem::MembersDisagree(_)) => {
                 let is_open = differing.iter().any(|(_, is_known)| !is_known);
                 assert!(is_open || is_former, "{op:?}");
                 return false;
             }
-            Err(Problem::CompactionLosesKeys { revision, .. }) => {
+            Err(ResolveProblem::CompactionLosesKeys { revision, .. }) => {
                 assert!(self.model.kv.reputs.contains(&revision.0), "{op:?}");
                 assert!(self.release >= [(4, 34), (5, 16)][usize::from(self.release.0 > 4)]);
                 return false;
             }
             // More than six permissions, of which several are for one key.
-            Err(Problem::Undecided(_)) => {
+            Err(ResolveProblem::Undecided(_)) => {
                 let rights = self.model.roles.values();
                 assert!(rights.into_iter().any(|rights| rights.len() > 6), "{op:?}");
                 return false;

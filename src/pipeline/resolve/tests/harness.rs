@@ -25,14 +25,14 @@ pub(super) struct Standby {
 
 /// Whether a history can go on.
 #[derive(Debug, PartialEq)]
-pub(super) enum Step {
+pub(super) enum Continuation {
     Continues,
     Halts,
 }
 
 impl Trio {
     pub(super) fn new(voters: usize) -> Self {
-        let settings = Settings {
+        let settings = ResolverSettings {
             voters,
             ..settings()
         };
@@ -45,7 +45,7 @@ impl Trio {
     }
 
     /// Feeds the op to all three and asserts that they agree.
-    pub(super) fn feed(&mut self, op: &Op) -> Step {
+    pub(super) fn feed(&mut self, op: &Op) -> Continuation {
         let before = self.model.clone();
         // The majority's way is the proposer's if it is alone.
         let modelled = self.model.apply(op, self.voters == 1);
@@ -59,7 +59,7 @@ impl Trio {
             Ok(resolved) => resolved,
             Err(problem) => {
                 self.assert_halt_is_due(op, &problem, &before, &other, [modelled, otherwise]);
-                return Step::Halts;
+                return Continuation::Halts;
             }
         };
         assert_eq!(modelled, Ok(()), "a crash went unnoticed: {op:?}");
@@ -73,31 +73,31 @@ impl Trio {
             assert!(!before.reputs.contains(&self.model.compacted), "{op:?}");
         }
         assert_eq!(
-            resolved.outcome == Outcome::Effect,
+            resolved.outcome == EntryOutcome::Effect,
             before != self.model,
             "{op:?}"
         );
         assert_well_formed(&resolved, &before, &self.model);
         self.standby.write(resolved);
         assert_equal(&self.state, &self.standby, &self.model);
-        Step::Continues
+        Continuation::Continues
     }
 
     /// Every halt has a cause that the model sees, too.
     fn assert_halt_is_due(
         &self,
         op: &Op,
-        problem: &Problem,
+        problem: &ResolveProblem,
         before: &Model,
         other: &Model,
         modelled: [Result<(), Crash>; 2],
     ) {
         match problem {
-            Problem::Poison(_) => assert!(modelled.contains(&Err(Crash)), "{op:?}"),
-            Problem::CompactionLosesKeys { revision, .. } => {
+            ResolveProblem::Poison(_) => assert!(modelled.contains(&Err(Crash)), "{op:?}"),
+            ResolveProblem::CompactionLosesKeys { revision, .. } => {
                 assert!(before.reputs.contains(&revision.0), "{op:?}");
             }
-            Problem::MembersDisagree(_) => {
+            ResolveProblem::MembersDisagree(_) => {
                 assert_eq!(self.voters, 2);
                 assert_ne!(other, &self.model, "{op:?}");
             }
@@ -114,7 +114,7 @@ pub(super) fn resolve(
     standby: &Standby,
     header: &Header,
     op: &Op,
-) -> Result<Resolved, Problem> {
+) -> Result<Resolved, ResolveProblem> {
     let entry = Entry {
         header: header.clone(),
         ..entry(state.position().index.next().0, op.clone())

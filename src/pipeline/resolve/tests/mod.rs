@@ -29,8 +29,8 @@ use crate::pipeline::entry::{Header, LeftOut, Op};
 /// A range end that is no end.
 const ALL: &[u8] = &[0];
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ResolverSettings {
+    ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,
         rules: rules_of("3.5.33"),

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::harness::{Step, Trio};
+use super::harness::{Continuation, Trio};
 use super::*;
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -146,7 +146,7 @@ proptest! {
     ) {
         let mut trio = Trio::new(voters);
         for op in &ops {
-            if trio.feed(op) == Step::Halts {
+            if trio.feed(op) == Continuation::Halts {
                 break;
             }
         }

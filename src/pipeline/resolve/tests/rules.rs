@@ -20,7 +20,7 @@ fn a_put_writes_one_key_in_one_revision() {
             revision: Revision(5),
             compact_revision: Revision(-1),
             kind: "put",
-            outcome: Outcome::Effect,
+            outcome: EntryOutcome::Effect,
             disagreement: None,
             change: resolved.change.clone()
         }
@@ -252,13 +252,16 @@ fn only_the_proposer_judges_top_level_ranges() {
     let mut one = Fixture::new();
     one.state.set_voters(1);
     let resolved = one.done(ask());
-    assert_eq!(resolved.outcome, Outcome::None(reason));
+    assert_eq!(resolved.outcome, EntryOutcome::None(reason));
     assert_eq!(resolved.disagreement, Some(disagreement()));
 
     let mut two = Fixture::new();
     two.state.set_voters(2);
     let problem = two.halts(ask());
-    assert!(matches!(problem, Problem::MembersDisagree(_)), "{problem}");
+    assert!(
+        matches!(problem, ResolveProblem::MembersDisagree(_)),
+        "{problem}"
+    );
 
     let mut new = Fixture::new();
     new.state.set_rules(rules_of("3.7.1"));
@@ -290,7 +293,7 @@ fn entries_that_crash_members_halt() {
     ];
     for poison in poisons {
         let problem = f.halts(poison);
-        assert!(matches!(problem, Problem::Poison(_)), "{problem}");
+        assert!(matches!(problem, ResolveProblem::Poison(_)), "{problem}");
     }
     let mut new = Fixture::new();
     new.state.set_rules(rules_of("3.7.1"));
@@ -323,7 +326,7 @@ fn a_kept_lease_that_is_gone_crashes_members() {
     };
     f.state.restore_key(b"a", meta);
     let problem = f.halts(Op::Put(put_lease_kept("a", "1")));
-    assert!(matches!(problem, Problem::Poison(_)), "{problem}");
+    assert!(matches!(problem, ResolveProblem::Poison(_)), "{problem}");
     f.changes(Op::Put(put("a", "1")));
 }
 
@@ -487,7 +490,7 @@ fn a_value_that_is_not_the_primarys_halts() {
         let values = values(&[("a", wrong)]);
         assert_eq!(
             f.try_with(ask.clone(), &values),
-            Err(Problem::StandbyDiffers {
+            Err(ResolveProblem::StandbyDiffers {
                 key: ShownKey("a".into())
             })
         );
@@ -501,7 +504,7 @@ fn compactions_only_go_forward_and_not_into_the_future() {
     f.nothing(compact(5), "compaction at a future revision");
     for revision in [0, 3, 4] {
         let resolved = f.done(compact(revision));
-        assert_eq!(resolved.outcome, Outcome::Effect);
+        assert_eq!(resolved.outcome, EntryOutcome::Effect);
         assert_eq!(resolved.compact_revision, Revision(revision));
         assert_eq!(resolved.revision, Revision(4));
         assert!(resolved.keys().is_empty());
@@ -524,7 +527,7 @@ fn a_compaction_that_loses_live_keys_halts() {
     f.changes(Op::Put(put("z", "")));
     assert_eq!(
         f.halts(compact(5)),
-        Problem::CompactionLosesKeys {
+        ResolveProblem::CompactionLosesKeys {
             revision: Revision(5),
             keys: 2,
             first: ShownKey("b".into()),
@@ -532,14 +535,14 @@ fn a_compaction_that_loses_live_keys_halts() {
     );
     // One below and one above are harmless.
     for revision in [4, 6] {
-        assert_eq!(f.done(compact(revision)).outcome, Outcome::Effect);
+        assert_eq!(f.done(compact(revision)).outcome, EntryOutcome::Effect);
     }
     assert_eq!(f.state.reputs().count(), 0);
     // Neither is a key that was put first, or that did not exist when it was deleted.
     f.changes(always(vec![op(put("b", "9")), op(delete("b", ""))]));
     f.changes(always(vec![op(delete("x", ALL)), op(put("y", "9"))]));
     for revision in [7, 8] {
-        assert_eq!(f.done(compact(revision)).outcome, Outcome::Effect);
+        assert_eq!(f.done(compact(revision)).outcome, EntryOutcome::Effect);
     }
 }
 
@@ -554,7 +557,7 @@ fn grants_store_the_raised_ttl() {
     ] {
         let resolved = f.done(grant(id, ttl));
         assert_eq!(resolved.change, Change::granting([(LeaseId(id), stored)]));
-        assert_eq!(resolved.outcome, Outcome::Effect);
+        assert_eq!(resolved.outcome, EntryOutcome::Effect);
         assert_eq!(resolved.revision, Revision(4));
         assert!(resolved.keys().is_empty());
     }
@@ -576,7 +579,7 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
             revision: Revision(6),
             compact_revision: Revision(-1),
             kind: "lease_revoke",
-            outcome: Outcome::Effect,
+            outcome: EntryOutcome::Effect,
             disagreement: None,
             change: resolved.change.clone()
         }
@@ -663,7 +666,7 @@ fn entries_come_one_after_the_other() {
     for index in [3, 4, 6] {
         let error = f.state.resolve(&entry(index, Op::Empty)).unwrap_err();
         let expected = RaftIndex(5);
-        assert_eq!(error.problem, Problem::OutOfOrder { expected });
+        assert_eq!(error.problem, ResolveProblem::OutOfOrder { expected });
     }
     assert!(f.state.resolve(&entry(5, Op::Empty)).is_ok());
 }

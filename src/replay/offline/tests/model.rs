@@ -20,7 +20,7 @@ pub(super) struct Entry {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Node {
+pub(super) struct ModelNode {
     pub(super) term: u8,
     pub(super) log: Vec<Entry>,
     /// How many entries it knows to be committed.
@@ -32,7 +32,7 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Cluster {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<ModelNode>,
     /// The voters before the first entry.
     pub(super) initial: Set,
     /// The entries that any leader ever committed.
@@ -41,14 +41,14 @@ pub(super) struct Cluster {
 
 /// How far the model goes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct ModelBounds {
     pub(super) term: u8,
     pub(super) log: usize,
 }
 
 /// A step that a cluster can take.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(super) enum ModelStep {
     /// A member is elected by these.
     Elect(usize, Set),
     /// A leader proposes something, a change of the voters perhaps.
@@ -62,7 +62,7 @@ pub(super) enum Step {
 impl Cluster {
     pub(super) fn new(nodes: usize, initial: Set) -> Self {
         Self {
-            nodes: vec![Node::default(); nodes],
+            nodes: vec![ModelNode::default(); nodes],
             initial,
             committed: Vec::new(),
         }
@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Every step that can be taken. `changes`: the voters may change.
-    pub(super) fn steps(&self, limits: Limits, changes: bool) -> Vec<Step> {
+    pub(super) fn steps(&self, limits: ModelBounds, changes: bool) -> Vec<ModelStep> {
         let mut steps = Vec::new();
         let all = self.nodes.len();
         for at in 0..all {
@@ -90,32 +90,32 @@ impl Cluster {
                 continue;
             }
             if node.log.len() < limits.log {
-                steps.push(Step::Propose(at, None));
+                steps.push(ModelStep::Propose(at, None));
                 let now = self.applied(at);
                 if changes && node.commit >= node.pending {
                     let flipped = (0..all).map(|other| now ^ (1 << other));
                     let proposals = flipped.filter(|voters| *voters != 0);
-                    steps.extend(proposals.map(|voters| Step::Propose(at, Some(voters))));
+                    steps.extend(proposals.map(|voters| ModelStep::Propose(at, Some(voters))));
                 }
             }
             for other in (0..all).filter(|other| *other != at) {
                 if self.nodes[other].term <= node.term {
                     let lengths = 1..=node.log.len();
-                    steps.extend(lengths.map(|length| Step::Replicate(at, other, length)));
+                    steps.extend(lengths.map(|length| ModelStep::Replicate(at, other, length)));
                 }
             }
             for length in node.commit + 1..=node.log.len() {
                 if node.log[length - 1].term == node.term
                     && majority(self.holders(at, length), self.applied(at))
                 {
-                    steps.push(Step::Commit(at, length));
+                    steps.push(ModelStep::Commit(at, length));
                 }
             }
         }
         steps
     }
 
-    fn elections(&self, at: usize, limits: Limits, steps: &mut Vec<Step>) {
+    fn elections(&self, at: usize, limits: ModelBounds, steps: &mut Vec<ModelStep>) {
         let voters = self.applied(at);
         let known = self.voters(&self.committed);
         // raft itself is safe only while no member is two changes behind.
@@ -123,7 +123,7 @@ impl Cluster {
         if voters & (1 << at) == 0 || !close {
             return;
         }
-        let last = |node: &Node| (node.log.last().map_or(0, |e| e.term), node.log.len());
+        let last = |node: &ModelNode| (node.log.last().map_or(0, |e| e.term), node.log.len());
         let mine = last(&self.nodes[at]);
         for set in 0..1 << self.nodes.len() {
             let set: Set = set;
@@ -137,7 +137,7 @@ impl Cluster {
                 && term < limits.term
                 && self.nodes[at].log.len() < limits.log
             {
-                steps.push(Step::Elect(at, set));
+                steps.push(ModelStep::Elect(at, set));
             }
         }
     }
@@ -145,16 +145,16 @@ impl Cluster {
     /// The members that hold so much of a leader's log and follow it.
     fn holders(&self, leader: usize, length: usize) -> Set {
         let node = &self.nodes[leader];
-        let holds = |other: &Node| {
+        let holds = |other: &ModelNode| {
             other.term == node.term && other.log.get(..length) == node.log.get(..length)
         };
         let ids = (0..self.nodes.len()).filter(|id| holds(&self.nodes[*id]));
         ids.fold(0, |set, id| set | 1 << id)
     }
 
-    pub(super) fn take(&mut self, step: Step) {
+    pub(super) fn take(&mut self, step: ModelStep) {
         match step {
-            Step::Elect(at, set) => {
+            ModelStep::Elect(at, set) => {
                 let voters = (0..self.nodes.len()).filter(|id| set & (1 << id) != 0);
                 let voters: BTreeSet<usize> = voters.collect();
                 let term = voters.iter().map(|id| self.nodes[*id].term).max().unwrap() + 1;
@@ -167,7 +167,7 @@ impl Cluster {
                 node.pending = node.log.len();
                 node.log.push(Entry { term, voters: None });
             }
-            Step::Propose(at, voters) => {
+            ModelStep::Propose(at, voters) => {
                 let node = &mut self.nodes[at];
                 let term = node.term;
                 node.log.push(Entry { term, voters });
@@ -175,7 +175,7 @@ impl Cluster {
                     node.pending = node.log.len();
                 }
             }
-            Step::Replicate(from, to, length) => {
+            ModelStep::Replicate(from, to, length) => {
                 let leader = self.nodes[from].clone();
                 let node = &mut self.nodes[to];
                 if node.term < leader.term {
@@ -187,7 +187,7 @@ impl Cluster {
                 }
                 node.commit = node.commit.max(leader.commit.min(length));
             }
-            Step::Commit(at, length) => {
+            ModelStep::Commit(at, length) => {
                 let node = &mut self.nodes[at];
                 node.commit = length;
                 let log = &node.log[..length];

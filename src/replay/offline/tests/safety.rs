@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::model::{Cluster, Limits, Set, majority};
+use super::model::{Cluster, ModelBounds, Set, majority};
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::replay::offline::{Candidate, decide};
 
@@ -89,7 +89,7 @@ fn check_all(cluster: &Cluster, tally: &mut Tally) {
 /// Every state that three voters can come to, with three elections and three entries.
 #[test]
 fn every_state_of_three_voters() {
-    let limits = Limits { term: 3, log: 3 };
+    let limits = ModelBounds { term: 3, log: 3 };
     let first = Cluster::new(3, 0b111);
     let mut seen = HashSet::from([first.clone()]);
     let mut open = vec![first];
@@ -110,7 +110,7 @@ fn every_state_of_three_voters() {
 /// Random ways of up to five members that come and go.
 #[test]
 fn long_ways_with_changing_voters() {
-    let limits = Limits { term: 12, log: 14 };
+    let limits = ModelBounds { term: 12, log: 14 };
     let mut random = fastrand::Rng::with_seed(1);
     let mut tally = Tally::default();
     let mut changed = 0;

@@ -10,7 +10,7 @@ use futures_util::stream::{self, StreamExt};
 
 use super::shared::{Adoption, Copies};
 use super::{
-    About, Answer, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, request,
+    About, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer, request,
 };
 use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
@@ -185,7 +185,7 @@ impl Standby for Etcd {
         self.enough_bytes
     }
 
-    async fn write(&mut self, transaction: &Transaction) -> Result<Answer, Failure> {
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         let request = self.request(transaction).await?;
         self.enough_bytes = request::enough_bytes(&request);
         let request = &request::Encoded::from(request);
@@ -196,10 +196,10 @@ impl Standby for Etcd {
         });
         let answers: Vec<PbTxnResponse> = asked.await?;
         let Some(last) = answers.iter().find(|answer| applied(answer) == Some(links)) else {
-            return Ok(Answer::GuardFailed);
+            return Ok(TxnAnswer::GuardFailed);
         };
         match &last.header {
-            Some(header) => Ok(Answer::Applied(header.revision)),
+            Some(header) => Ok(TxnAnswer::Applied(header.revision)),
             None => Err(Failure::Unknown("an answer without a header".to_owned())),
         }
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use etcd_syncer::tls::{Link, Pair, Settings, Stream, Target, Tls};
+use etcd_syncer::tls::{Link, Pair, Stream, Target, Tls, TlsSettings};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -123,10 +123,10 @@ impl Ends {
     }
 
     fn tls(&self, pair: &Pair) -> Result<Tls> {
-        Ok(Tls::load(Settings {
+        Ok(Tls::load(TlsSettings {
             pair: Some(pair.clone()),
             trusted_ca: Some(self.roots.clone()),
-            ..Settings::new(Link::Peer)
+            ..TlsSettings::new(Link::Peer)
         })?)
     }
 }
