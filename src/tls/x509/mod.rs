@@ -110,7 +110,7 @@ impl<'a> Search<'a> {
             return self.extend(chain, issuer);
         }
         // Only now, as these take quadratic time and the chain was not known to be authentic.
-        names::check(&[chain, &[issuer]].concat())?;
+        check_names(&[chain, &[issuer]].concat())?;
         policies::check(chain)
     }
 }
@@ -151,6 +151,21 @@ fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Resu
     }
     if path_max.is_some_and(|max| cas_below > max as usize) {
         return Err(Fault::unusable("its pathlen allows fewer CAs below it"));
+    }
+    Ok(())
+}
+
+/// Checks the name constraints of each CA against all certificates before it in the chain.
+fn check_names(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
+    for (place, ca) in chain.iter().enumerate() {
+        let permitted = &ca.extensions.permitted_names;
+        let excluded = &ca.extensions.excluded_names;
+        let below = chain.iter().take(place);
+        let mut names = below.flat_map(|link| &link.extensions.alternative_names);
+        if let Some(name) = names.find(|name| name.is_allowed(permitted, excluded) != Some(true)) {
+            let why = format!("the name constraints of its CA do not allow {name}");
+            return Err(Fault::Unusable(why));
+        }
     }
     Ok(())
 }

@@ -9,9 +9,7 @@ use std::net::IpAddr;
 
 use hyper::Uri;
 
-use super::parsed::{Extensions, Parsed};
 use crate::tls::certificate::address;
-use crate::tls::fault::Fault;
 
 /// A subject alternative name, or a constraint on such names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,19 +19,6 @@ pub(super) enum Name<'a> {
     Ip(&'a [u8]),
     Email(&'a str),
     Uri(&'a str),
-}
-
-/// Checks the constraints of each CA against all certificates before it in the chain.
-pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
-    for (place, ca) in chain.iter().enumerate() {
-        let below = chain.iter().take(place);
-        let mut names = below.flat_map(|link| &link.extensions.alternative_names);
-        if let Some(name) = names.find(|name| name.is_allowed_by(&ca.extensions) != Some(true)) {
-            let why = format!("the name constraints of its CA do not allow {name}");
-            return Err(Fault::Unusable(why));
-        }
-    }
-    Ok(())
 }
 
 impl Name<'_> {
@@ -55,14 +40,14 @@ impl Name<'_> {
     }
 
     /// None if the name has a form that cannot be compared with the constraints.
-    fn is_allowed_by(self, ca: &Extensions<'_>) -> Option<bool> {
+    pub(super) fn is_allowed(self, permitted: &[Name<'_>], excluded: &[Name<'_>]) -> Option<bool> {
         let is_same_kind = |other: &&Name<'_>| discriminant(*other) == discriminant(&self);
-        for excluded in ca.excluded_names.iter().filter(is_same_kind) {
+        for excluded in excluded.iter().filter(is_same_kind) {
             if self.is_within(*excluded)? || self.may_expand_to(*excluded) {
                 return Some(false);
             }
         }
-        let mut permitted = ca.permitted_names.iter().filter(is_same_kind).peekable();
+        let mut permitted = permitted.iter().filter(is_same_kind).peekable();
         let is_free = permitted.peek().is_none();
         Some(is_free || permitted.any(|permitted| self.is_within(*permitted) == Some(true)))
     }
