@@ -98,6 +98,17 @@ impl KeyRange {
         self.intersection(&Self::from(successor(key)))
     }
 
+    /// The part that a page of keys covers, and the rest, if any. `last` is the page's last key if
+    /// more follow. Keys that are added after it are seen with the next page.
+    #[must_use]
+    pub fn split_after(&self, last: Option<&Bytes>) -> (Self, Option<Self>) {
+        let Some(rest) = last.and_then(|last| self.after(last)) else {
+            return (self.clone(), None);
+        };
+        let covered = Self::between(self.start.clone(), rest.start.clone());
+        (covered.unwrap_or_else(|| self.clone()), Some(rest))
+    }
+
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_ref() <= key && self.end.as_ref().is_none_or(|end| key < end.as_ref())

@@ -265,11 +265,7 @@ impl<S: Standby + Leases> Replica<S> {
         let strayed = page.iter().filter(|there| self.has_strayed(there));
         self.checks.found.strayed += strayed.count();
         let last = page.last().filter(|_| !pages.is_over());
-        let rest = last.and_then(|last| range.after(&last.key));
-        // Keys added after these are seen with the next page.
-        let end = rest.as_ref().map(|rest| rest.start().clone());
-        let seen = end.and_then(|end| KeyRange::between(range.start().clone(), end));
-        let seen = seen.unwrap_or_else(|| range.clone());
+        let (seen, rest) = range.split_after(last.map(|last| &last.key));
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
         let scope = &self.options.scope;
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);

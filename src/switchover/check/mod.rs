@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::difference::{Differences, Kind};
-use self::reader::{Page, Reader, Unread, bytes_of};
+use self::reader::{Reader, Unread, bytes_of};
 use crate::client::{Role, Wait};
 use crate::config::Client;
 use crate::etcd::ids::LeaseId;
@@ -269,17 +269,13 @@ impl<'a> Both<'a> {
                 continue;
             }
             attempts += 1;
-            let (seen, rest) = seen(range.clone(), &page);
+            let (seen, rest) = range.split_after(page.continues_after());
             self.primary.fit_as(&self.standby);
             let scope = &self.scope;
-            let rows = match scope.range_to_primary(&seen) {
-                Some(wanted) => {
-                    let name = |key: &Bytes| scope.to_standby(key);
-                    let revision = checkpoint.revision;
-                    self.primary.rows(&wanted, revision, true, name).await
-                }
-                None => Ok(Vec::new()),
-            };
+            let rows = self
+                .primary
+                .rows(scope, &seen, checkpoint.revision, true)
+                .await;
             let rows = match rows {
                 Ok(rows) => rows,
                 Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
@@ -315,17 +311,6 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
     let key = scope.to_primary(name);
     let meta = key.and_then(|key| state.key(&key));
     meta.map_or(LeaseId(0), |meta| meta.lease)
-}
-
-/// The part of a range that a page shows, and the rest of it. Keys added after these are seen with
-/// the next page.
-fn seen(range: KeyRange, page: &Page) -> (KeyRange, Option<KeyRange>) {
-    let last = page.keys.last().filter(|_| page.has_more);
-    let Some(rest) = last.and_then(|last| range.after(&last.key)) else {
-        return (range, None);
-    };
-    let seen = KeyRange::between(range.start().clone(), rest.start().clone());
-    (seen.unwrap_or(range), Some(rest))
 }
 
 fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {

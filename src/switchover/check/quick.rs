@@ -4,10 +4,8 @@
 //! All are read at the revisions to which the ledger belongs. Once those are compacted, it is read
 //! again, and the rest is compared with that.
 
-use bytes::Bytes;
-
 use super::reader::{Page, Unread, bytes_of};
-use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT, seen};
+use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
@@ -47,15 +45,9 @@ impl Both<'_> {
             Some(page) => page,
             None => self.standby.page_at(range, known.written_at).await?,
         };
-        let (seen, rest) = seen(range.clone(), &page);
+        let (seen, rest) = range.split_after(page.continues_after());
         let (scope, revision) = (&self.scope, known.checkpoint.revision);
-        let rows = match scope.range_to_primary(&seen) {
-            Some(wanted) => {
-                let name = |key: &Bytes| scope.to_standby(key);
-                self.primary.rows(&wanted, revision, false, name).await?
-            }
-            None => Vec::new(),
-        };
+        let rows = self.primary.rows(scope, &seen, revision, false).await?;
         report.keys += rows.len() as u64;
         report.bytes += bytes_of(&page) as u64;
         report.revision = revision.0;

@@ -11,6 +11,7 @@ use crate::config::Client;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
+use crate::pipeline::scope::Scope;
 use crate::replica::standby::KeyValue;
 use crate::replica::standby::shared::Copies;
 
@@ -41,7 +42,15 @@ pub(super) enum Unread {
 #[derive(Default)]
 pub(super) struct Page {
     pub(super) keys: Vec<KeyValue>,
-    pub(super) has_more: bool,
+    has_more: bool,
+}
+
+impl Page {
+    /// Its last key, if the range has more.
+    pub(super) fn continues_after(&self) -> Option<&Bytes> {
+        let last = self.keys.last().filter(|_| self.has_more);
+        last.map(|last| &last.key)
+    }
 }
 
 impl Reader {
@@ -150,17 +159,17 @@ impl Reader {
         Ok(page)
     }
 
-    /// All keys of a range as they were at a revision, named by `name`; without values if those are
-    /// not wanted.
+    /// The primary's keys for `seen`, a range of the standby, as they were at a revision and under
+    /// their names there; without values if those are not wanted.
     pub(super) async fn rows(
         &mut self,
-        range: &KeyRange,
+        scope: &Scope,
+        seen: &KeyRange,
         revision: Revision,
         has_values: bool,
-        name: impl Fn(&Bytes) -> Option<Bytes>,
     ) -> Result<Vec<Row>, Unread> {
         let mut rows = Vec::new();
-        let mut rest = Some(range.clone());
+        let mut rest = scope.range_to_primary(seen);
         while let Some(range) = rest {
             let answer = self.ask(async |cluster, limit| {
                 let mut options = GetOptions::new()
@@ -184,7 +193,7 @@ impl Reader {
                 let (key, value) = kv.into_key_value();
                 bytes += key.len() + value.len();
                 let key = Bytes::from(key);
-                rows.extend(name(&key).map(|name| Row {
+                rows.extend(scope.to_standby(&key).map(|name| Row {
                     name,
                     value: value.into(),
                     created: Revision(created),
