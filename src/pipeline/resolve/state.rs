@@ -38,6 +38,21 @@ pub struct KeyMeta {
     pub digest: Digest,
 }
 
+impl KeyMeta {
+    /// For a key of which only the value is known. No real key has these revisions, so it can only
+    /// be compared by value.
+    #[must_use]
+    pub fn of_value(digest: Digest) -> Self {
+        Self {
+            created: Revision(0),
+            modified: Revision(0),
+            version: 0,
+            lease: LeaseId(0),
+            digest,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,

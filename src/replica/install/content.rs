@@ -1,6 +1,6 @@
 //! Builds a state from the standby's own keys, for when there is no ledger to trust. IO.
 
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
@@ -28,13 +28,7 @@ pub(in crate::replica) async fn content_of<S: Standby>(
         while !pages.is_over() {
             for found in writer.page(&mut pages).await? {
                 if let Some(key) = scope.to_primary(&found.key) {
-                    let meta = KeyMeta {
-                        created: Revision(0),
-                        modified: Revision(0),
-                        version: 0,
-                        lease: LeaseId(0),
-                        digest: digest_key.digest(&found.value),
-                    };
+                    let meta = KeyMeta::of_value(digest_key.digest(&found.value));
                     state.restore_key(&key, meta);
                 }
             }

@@ -8,7 +8,7 @@ use tempfile::NamedTempFile;
 use super::options::RejoinOptions;
 use super::surplus::Surplus;
 use crate::client::{Cluster, Role};
-use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::{Basis, Checkpoint, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
@@ -355,14 +355,7 @@ fn held(
 fn by_value(old: &PrimaryState) -> PrimaryState {
     let mut state = PrimaryState::new(old.settings().clone(), old.position());
     for (key, meta) in old.keys() {
-        let meta = KeyMeta {
-            created: Revision(0),
-            modified: Revision(0),
-            version: 0,
-            lease: LeaseId(0),
-            digest: meta.digest,
-        };
-        state.restore_key(key, meta);
+        state.restore_key(key, KeyMeta::of_value(meta.digest));
     }
     state.restore_auth(old.auth().clone());
     state
