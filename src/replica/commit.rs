@@ -135,7 +135,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
         self.note_backlog(&mut checkpoint);
         checkpoint.batch += 1;
-        checkpoint.time = now();
+        checkpoint.time = unix_now();
         let writes: Vec<Write> = batch.writes().collect();
         checkpoint.meant_for = checkpoint.aligned.then_some(at + 1);
         if checkpoint.aligned && !is_exact(batch, &self.options.scope, at + 1) {
@@ -178,8 +178,8 @@ impl<S: Standby + Leases> Replica<S> {
     }
 }
 
-/// Seconds since 1970.
-pub(super) fn now() -> u64 {
+/// Seconds since 1970, as the records of a stream store times.
+pub(crate) fn unix_now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())
 }

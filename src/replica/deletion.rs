@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 
-use super::commit::now;
+use super::commit::unix_now;
 use super::leased::Attaching;
 use super::standby::{Failure, Leases, Standby};
 use super::writer::{LeaseCall, StreamWriter, Written};
@@ -116,7 +116,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     /// Writes with the checkpoint.
     pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
         self.checkpoint.batch += 1;
-        self.checkpoint.time = now();
+        self.checkpoint.time = unix_now();
         // This transaction and the end of the lease make events in revisions of their own.
         let reached = self.writer.written_at().unwrap_or_default() + 2;
         self.checkpoint

@@ -80,6 +80,7 @@ pub use claim::{
     first_contact, if_unreadable,
 };
 pub use commit::CommitError;
+pub(crate) use commit::unix_now;
 pub use end::End;
 pub use follow::Input;
 pub use kept::Kept;

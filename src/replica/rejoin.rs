@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::commit::now;
+use super::commit::unix_now;
 use super::events::is_seen;
 use super::leased::Attaching;
 use super::standby::{Failure, Guard, Standby};
@@ -123,7 +123,7 @@ impl<S: Standby> Rejoining<S> {
         };
         let checkpoint = Checkpoint {
             batch: self.batch,
-            time: now(),
+            time: unix_now(),
             ..checkpoint
         };
         let written = self.writer.write(writes, checkpoint.encode()).await?;

@@ -1,9 +1,10 @@
 //! The findings before a promotion, and its report, for a person.
 
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::etcd::plural::counted;
+use crate::replica::unix_now;
 use crate::switchover::{Assessment, PromotionReport, Remains, SurveyAnswer};
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
@@ -136,8 +137,7 @@ fn describe_backlog(known: &Assessment, out: &mut impl Write) -> io::Result<()> 
 
 /// How long ago a time in seconds since 1970 was.
 fn ago(time: u64) -> String {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_secs());
+    let now = unix_now();
     if time == 0 {
         return "at an unknown time".to_owned();
     }

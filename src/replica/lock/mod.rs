@@ -21,7 +21,7 @@ use tokio::time::{sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::claim::{ContactError, Patience, failed, unless_promoted};
-use super::commit::now;
+use super::commit::unix_now;
 use super::standby::{Failure, Leases, Standby};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
@@ -112,7 +112,7 @@ impl<S: Standby + Leases> Lock<S> {
                         holder: Holder {
                             replica: wanted.replica,
                             url: wanted.url.clone(),
-                            since: now(),
+                            since: unix_now(),
                             others: Vec::new(),
                         },
                     }));

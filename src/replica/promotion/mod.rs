@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::Replica;
 use super::align::AHEAD_MAX;
 use super::claim::{Wanted, ledger_of};
-use super::commit::now;
+use super::commit::unix_now;
 use super::kept::Kept;
 use super::standby::{Auth, Failure, Guard, Standby};
 use super::writer::StreamWriter;
@@ -79,7 +79,7 @@ impl<S: Standby> Replica<S> {
     pub async fn fence(self) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
             checkpoint: self.checkpoint,
-            time: now(),
+            time: unix_now(),
             step: PromotionStep::Fenced,
             fenced_at: self.at + 1,
             user: String::new(),

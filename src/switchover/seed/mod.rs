@@ -12,7 +12,6 @@
 mod file;
 
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 
@@ -26,6 +25,7 @@ use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
 use crate::pipeline::scope::{Prefixes, Scope};
+use crate::replica::unix_now;
 use crate::snapshot::{self, Contents, DbFile};
 use crate::switchover::fetch::{self, DatabaseOrigin};
 use crate::switchover::survey::must_be_one;
@@ -140,7 +140,6 @@ impl SeedOptions {
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
         let (mut own, place) = ledger::whole(&self.stream, &state);
         let (voters, learners) = origin.conf_state(&contents);
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let (cluster, every_key) = (origin.cluster, Prefixes::default());
         let beginning = Checkpoint::beginning(cluster, place.digest_key, every_key);
         let checkpoint = Checkpoint {
@@ -151,7 +150,7 @@ impl SeedOptions {
             revision: contents.revision,
             compact_revision: contents.compaction.revision(),
             ledger: place,
-            time: now.map_or(0, |since| since.as_secs()),
+            time: unix_now(),
             frozen: state.alarms().frozen_by(),
             aligned: true,
             source: kind,
