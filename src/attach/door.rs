@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::judge;
-use super::primary::{PATIENCE, Primary, Voter};
-use super::report::Report;
+use super::primary::{PATIENCE, SurveyedPrimary, Voter};
+use super::report::Checklist;
 use crate::config::Peers;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::counted;
@@ -23,7 +23,7 @@ const COMES_WITHIN: Duration = Duration::from_secs(4);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 
-/// We listen there until this is dropped, and refuse what members ask without doing them harm.
+/// We listen there until this is dropped, and refuse the members' requests without harming them.
 pub(super) struct Door {
     transport: Transport,
     port: Arc<Port>,
@@ -67,7 +67,7 @@ impl Door {
         }
     }
 
-    /// What was wrong with those that did not get in.
+    /// Why connections were refused.
     fn refusals(&self) -> String {
         let refusals = self.port.refusals();
         if refusals.is_empty() {
@@ -81,8 +81,8 @@ impl Door {
 /// ourselves.
 pub(super) async fn check(
     peers: &Peers,
-    primary: &Primary,
-    report: &mut Report<'_>,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
 ) -> Option<Door> {
     check_url(peers, primary, report).await?;
     if let Some(tls) = &peers.tls
@@ -119,7 +119,11 @@ pub(super) async fn check(
 }
 
 /// Whether members can make sense of our URLs.
-async fn check_url(peers: &Peers, primary: &Primary, report: &mut Report<'_>) -> Option<()> {
+async fn check_url(
+    peers: &Peers,
+    primary: &SurveyedPrimary,
+    report: &mut Checklist<'_>,
+) -> Option<()> {
     let url = &peers.advertise;
     if let Some(why) = judge::malformed(url) {
         report.error(
@@ -175,7 +179,7 @@ async fn check_ourselves(
     door: &Door,
     knock: &Knock<'_>,
     address: SocketAddr,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) -> Option<bool> {
     let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
     let visited = knock.visit(us).await;
@@ -216,9 +220,9 @@ async fn check_ourselves(
 async fn knock_all(
     door: &Door,
     knock: &Knock<'_>,
-    primary: &Primary,
+    primary: &SurveyedPrimary,
     is_us: bool,
-    report: &mut Report<'_>,
+    report: &mut Checklist<'_>,
 ) {
     let mut reached = 0;
     for voter in &primary.voters {

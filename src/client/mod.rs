@@ -6,12 +6,12 @@
 //! ask    the same at the next endpoint, and the next, until the patience of the command ends
 //! ```
 //!
-//! One endpoint at a time: an ordered writer gains nothing from spreading its requests. Only what
-//! may be done twice goes through `ask`. With credentials, a request that the cluster refuses for
+//! One endpoint at a time: an ordered writer gains nothing from spreading its requests. Only
+//! idempotent requests go through `ask`. With credentials, a request that the cluster refuses for
 //! want of a token, or of a newer one, was not applied: it is sent once more after a login.
 //!
-//! No request here can stop a member, whatever the members run. `AuthStatus` would: members of 3.5
-//! and later put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
+//! No request here can stop a member, on any release. `AuthStatus` would: members of 3.5 and later
+//! put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
 //! [`Cluster::auth_status`] sends it only to a cluster whose members all run 3.5 or later.
 
 mod failure;
@@ -38,7 +38,7 @@ pub use wait::{Wait, aloud};
 pub use watch::{Watch, Watched, record};
 
 use crate::etcd::channel::ChannelTimeouts;
-use crate::etcd::session::{self, Connection, LoginOutcome, Session};
+use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
 use crate::exit::{Exit, Fatal};
 
 /// The largest answer that is read: etcd takes no request above 512 MiB, so no value is larger.
@@ -49,7 +49,7 @@ pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 pub struct Role {
     /// As messages call it.
     pub name: &'static str,
-    /// What the names of its options begin with.
+    /// The prefix of its option names.
     pub options: &'static str,
 }
 
@@ -72,7 +72,7 @@ impl Role {
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ClusterOptions {
     pub role: Role,
     /// Client URLs, used one at a time.
     pub endpoints: Vec<String>,
@@ -86,8 +86,8 @@ pub struct Options {
 
 /// A cluster at its client URLs. Nothing is connected before the first request.
 pub struct Cluster {
-    options: Options,
-    session: Session,
+    options: ClusterOptions,
+    session: AuthSession,
     place: Mutex<Place>,
 }
 
@@ -111,7 +111,7 @@ impl std::fmt::Debug for Cluster {
 impl Cluster {
     /// Logs in for all that share `session`.
     #[must_use]
-    pub fn new(options: Options, session: Session) -> Self {
+    pub fn new(options: ClusterOptions, session: AuthSession) -> Self {
         Self {
             options,
             session,
@@ -122,7 +122,7 @@ impl Cluster {
     /// One member of it alone, which may have no quorum.
     #[must_use]
     pub fn member(&self, endpoint: &str) -> Self {
-        let options = Options {
+        let options = ClusterOptions {
             endpoints: vec![endpoint.to_owned()],
             needs_leader: false,
             ..self.options.clone()
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     #[must_use]
-    pub fn session(&self) -> &Session {
+    pub fn session(&self) -> &AuthSession {
         &self.session
     }
 
@@ -217,7 +217,7 @@ impl Cluster {
         self.attempt(Box::pin(request(connection))).await
     }
 
-    /// Repeats a question, or what may be done twice, at one endpoint after the other until the
+    /// Repeats a read or another idempotent request at one endpoint after the other until the
     /// patience ends.
     pub async fn ask<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
@@ -394,7 +394,7 @@ impl Cluster {
         }
     }
 
-    /// Says what could not be done with which cluster.
+    /// The error that names the failed action and the cluster.
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let (name, why) = (self.options.role.name, failure.reason());

@@ -7,26 +7,26 @@ use super::{ConfigError, encoding};
 use crate::etcd::secret::Secret;
 use crate::pipeline::plan::auth::Access;
 
-/// What bcrypt takes of a password.
+/// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Where the password of a user of ours may be.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct PasswordSource {
     pub(super) variable: &'static str,
     /// The option that names a file.
     option: &'static str,
 }
 
-pub(super) const STANDBY_PASSWORD: Place = Place {
+pub(super) const STANDBY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_STANDBY_PASSWORD",
     option: "--standby-password-file",
 };
-pub(super) const PRIMARY_PASSWORD: Place = Place {
+pub(super) const PRIMARY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
     option: "--primary-password-file",
 };
-pub(super) const ZOOKEEPER_PASSWORD: Place = Place {
+pub(super) const ZOOKEEPER_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD",
     option: "--zookeeper-password-file",
 };
@@ -67,7 +67,7 @@ pub(super) fn user(
 /// The password in a file, or else in a variable of the environment.
 pub(super) fn password(
     file: Option<PathBuf>,
-    place: Place,
+    place: PasswordSource,
 ) -> Result<Option<Password>, ConfigError> {
     match file {
         Some(path) => from_file(&path, place.option).map(Some),
@@ -91,7 +91,7 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
 /// The first line of a file, which is all of it.
 fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
     let read = std::fs::read(path);
-    // What is no file may be the password itself.
+    // A path that names no file may be the password itself.
     if !path.exists()
         && let Err(error) = &read
     {

@@ -1,4 +1,4 @@
-//! Options: defaults, values, and what is refused.
+//! Options: defaults, values, and refusals.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn command() -> Command {
     lenient(RunArgs::augment_args(Command::new("run")))
 }
 
-/// What is needed, and these; the last one of an option counts.
+/// The required options plus `more`; the last occurrence of an option counts.
 fn with(more: &[&str]) -> Result<Config, String> {
     let command = command().args_override_self(true);
     parse(command, &[&NEEDED, more].concat())
@@ -76,7 +76,7 @@ fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
     let plain = with(&[]).unwrap();
     assert_eq!(config.source.peers().unwrap().urls.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
-    let shown = |options: &replica::Options| format!("{options:?}");
+    let shown = |options: &replica::ReplicaOptions| format!("{options:?}");
     assert_eq!(shown(&config.replica), shown(&plain.replica));
     assert_eq!(config.receive_bytes_max, plain.receive_bytes_max);
     assert_eq!(config.snapshot_bytes_max, plain.snapshot_bytes_max);
@@ -238,7 +238,7 @@ fn a_scope_that_cannot_be_meant_names_the_option() {
             &["--rewrite-prefix=a=-etcd-syncer-meta-/"],
             "--rewrite-prefix a=-etcd-syncer-meta-/",
         ),
-        // What is left of a variable that was not set is not every key.
+        // An empty prefix, as left by an unset variable, must not mean every key.
         (&["--include-prefix="], "--include-prefix"),
         (&["--exclude-prefix="], "--exclude-prefix"),
         (&["--rewrite-prefix="], "--rewrite-prefix"),

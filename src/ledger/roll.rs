@@ -1,4 +1,4 @@
-//! Which records make up the ledger, and what is to be written to it next. Pure.
+//! Which records make up the ledger, and which to write next. Pure.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,7 +9,7 @@ use super::rebase::Rebase;
 use super::record::{self, Kind};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, DigestKey, PrimaryState};
 
@@ -45,18 +45,18 @@ impl Default for Sizes {
     }
 }
 
-/// What one transaction writes to the ledger, beside a checkpoint that says `place`.
+/// The ledger writes of one transaction, beside a checkpoint that says `place`.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub puts: Vec<(Bytes, Bytes)>,
     pub delete: Option<KeyRange>,
-    /// What counts from then on.
-    pub place: Place,
+    /// The records that count from then on.
+    pub place: LedgerExtent,
     journal_bytes: u64,
     step: Option<Step>,
 }
 
-/// What goes on beside the batches, one step with each.
+/// Background work on the ledger, one step with each batch.
 #[derive(Clone, Debug)]
 enum Step {
     /// The base that is being written has one chunk more.
@@ -78,7 +78,7 @@ impl Record {
 #[derive(Clone, Debug)]
 pub struct Ledger {
     stream: String,
-    place: Place,
+    place: LedgerExtent,
     base_bytes: u64,
     journal_bytes: u64,
     sizes: Sizes,
@@ -93,8 +93,8 @@ impl Ledger {
     /// The ledger of a state without anything in it, in place of `old`, of which nothing counts any
     /// more.
     #[must_use]
-    pub fn new(stream: &str, old: Option<&Place>, digest_key: &DigestKey) -> Self {
-        let mut place = Place::empty(*digest_key.random());
+    pub fn new(stream: &str, old: Option<&LedgerExtent>, digest_key: &DigestKey) -> Self {
+        let mut place = LedgerExtent::empty(*digest_key.random());
         if let Some(old) = old {
             // Numbers are used once, so records of both are never taken for each other.
             place.generation = old.generation + 1;
@@ -105,7 +105,12 @@ impl Ledger {
     }
 
     /// A ledger of this size that was read.
-    pub(super) fn found(stream: &str, place: Place, base_bytes: u64, journal_bytes: u64) -> Self {
+    pub(super) fn found(
+        stream: &str,
+        place: LedgerExtent,
+        base_bytes: u64,
+        journal_bytes: u64,
+    ) -> Self {
         let base = reserved::ledger_base(stream, place.generation);
         let mut left_over: VecDeque<_> = reserved::ledger_bases(stream).without(&base).into();
         let journals = reserved::ledger_journal(stream, 0);
@@ -125,7 +130,7 @@ impl Ledger {
     }
 
     #[must_use]
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &LedgerExtent {
         &self.place
     }
 
@@ -159,7 +164,7 @@ impl Ledger {
         !self.is_told
     }
 
-    /// What to write with a batch that changes `change`.
+    /// The ledger writes that go with a batch of `change`.
     #[must_use]
     pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
@@ -263,7 +268,7 @@ impl Ledger {
         self.sizes.chunk_bytes >= CHUNK_BYTES_MIN
     }
 
-    /// Goes on with these sizes; what is written already stays as it is.
+    /// Goes on with these sizes; records already written stay as they are.
     pub fn set_sizes(&mut self, sizes: Sizes) {
         self.sizes = sizes;
     }

@@ -8,19 +8,19 @@ use super::record::{self, Kind};
 use super::*;
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Place;
+use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     Alarms, AuthChange, Change, DigestKey, Former, FormerParts, KeyMeta, Layers, Login, Password,
-    Permission, Position, PrimaryState, Role, Rules, Settings, User, Version,
+    Permission, Position, PrimaryState, ResolverSettings, Role, Rules, User, Version,
 };
 use crate::pipeline::scope::Scope;
 use bytes::Bytes;
 
 const STREAM: &str = "s";
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ResolverSettings {
+    ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,
         rules: Rules::of(Version::new(3, 5, 33)).unwrap(),
@@ -54,7 +54,7 @@ struct World {
     records: BTreeMap<Bytes, Bytes>,
     revision: i64,
     durable: RaftIndex,
-    /// What is resolved and not written.
+    /// Changes that are resolved but not written.
     queue: Vec<(RaftIndex, Change)>,
 }
 
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// What the resolver would tell of a change, if it is one.
+    /// The change that the resolver would report for a step, if any.
     fn delta(&self, change: &Step) -> Option<Change> {
         let mut delta = Change::default();
         let lease = |id: u8| LeaseId(i64::from(id));
@@ -151,7 +151,7 @@ impl World {
         Some(delta)
     }
 
-    /// Resolves an entry: the state is ahead of what is written.
+    /// Resolves an entry: the state is ahead of the written records.
     fn resolve(&mut self, change: &Step) {
         self.revision += 1;
         let Some(delta) = self.delta(change) else {
@@ -173,7 +173,7 @@ impl World {
         self.durable = index;
         let delta = journal;
         let mut record = self.ledger.record(&delta, self.state.digest_key());
-        // What a record has beside its lines, and a line of each column.
+        // The overhead of a record on top of its lines, and one line of each column.
         let is_weighed = delta.auth.is_none() && delta.alarms.is_none();
         let bytes: usize = record.puts.iter().map(|(_, record)| record.len()).sum();
         let weight = delta.size(&Scope::all()).bytes;
@@ -276,7 +276,7 @@ proptest! {
             world.write(0, true);
             world.assert_loads();
         }
-        // What is left is what counts.
+        // Only the records that count are left.
         let place = world.ledger.place();
         let journals = place.next_journal - place.first_journal;
         let counted = u64::from(place.base_chunks) + journals;
@@ -437,6 +437,6 @@ fn a_ledger_that_is_written_at_once_loads_as_the_state() {
 #[test]
 fn a_place_is_empty_at_first() {
     let world = World::new();
-    assert_eq!(*world.ledger.place(), Place::empty([7; 32]));
+    assert_eq!(*world.ledger.place(), LedgerExtent::empty([7; 32]));
     world.assert_loads();
 }

@@ -9,17 +9,19 @@ use crate::etcd::pb::etcdpb::{self, InternalRaftRequest};
 use crate::etcd::schema::DEPTH_MAX;
 use crate::pipeline::entry::Committed;
 use crate::pipeline::plan::{Put, Write};
-use crate::pipeline::resolve::{AuthState, DigestKey, Position, Rules, Settings, Value, Version};
+use crate::pipeline::resolve::{
+    AuthState, DigestKey, Position, ResolverSettings, Rules, Value, Version,
+};
 use crate::pipeline::scope;
 
-const LIMITS: Limits = Limits {
+const LIMITS: BatchLimits = BatchLimits {
     batch_ops_max: 100,
     batch_bytes_max: 1 << 20,
     txn_ops_max: 128,
 };
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> ResolverSettings {
+    ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,
         rules: Rules::of(Version::new(3, 6, 14)).unwrap(),
@@ -216,7 +218,7 @@ fn an_ordering_compare_is_asked_of_the_standby_after_everything_before_it() {
 fn values_are_read_by_and_by() {
     let names: Vec<String> = (0..1_000).map(|name| format!("{name:04}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    // How many are read each time, and what the entry writes, if this key has a small value.
+    // How many are read each time, and the entry's writes, if this key has a small value.
     let read = |small: &str| {
         let value = |name: &[u8]| if name == small.as_bytes() { "a" } else { "z" };
         let mut pipeline = pipeline(HistoryPolicy::Last);
@@ -462,10 +464,10 @@ fn what_is_in_scope_may_decide_for_all() {
     }
 }
 
-/// What is not in scope is told to the ledger, so it counts.
+/// Keys outside the scope are recorded in the ledger, so they count.
 #[test]
 fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
-    let limits = Limits {
+    let limits = BatchLimits {
         batch_bytes_max: 1_000,
         ..LIMITS
     };
@@ -519,7 +521,7 @@ fn an_aligned_standby_gets_no_revision_of_its_own() {
     assert_eq!(batch(&mut pipeline).0.len(), RIDING_MAX);
 }
 
-/// What waits for a revision changes no key, so a value can be read before it is written.
+/// Entries that wait for a revision change no key, so a value can be read before they are written.
 #[test]
 fn a_value_is_read_while_entries_wait_for_a_revision() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
@@ -688,7 +690,7 @@ fn users_of_a_frozen_primary_wait_for_the_end_of_the_freeze() {
     let ours = freeze::member(ClusterId(1), "s", 7);
     let secured = |version| {
         let rules = Rules::of(version).unwrap();
-        let settings = Settings {
+        let settings = ResolverSettings {
             rules,
             ..settings()
         };
@@ -756,7 +758,7 @@ fn what_releases_apply_differently_counts_as_the_one_did_that_ran() {
     let upgraded = |log: [InternalRaftRequest; 4]| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
         let (before, now) = (Version::new(3, 4, 23), Version::new(3, 5, 33));
-        let answer = Answer {
+        let answer = ReleaseAnswer {
             member: MemberId(0),
             runs: Some(now),
             asked_at: RaftIndex(4),
@@ -818,7 +820,7 @@ fn a_field_that_is_not_known_means_nothing_to_known_releases() {
         pipeline
     };
     let answer = |pipeline: &mut Pipeline, runs| {
-        let answer = Answer {
+        let answer = ReleaseAnswer {
             member: MemberId(0),
             runs: Some(runs),
             asked_at: RaftIndex(1),
@@ -890,7 +892,7 @@ fn the_deepest_txn_fits_on_the_stack_of_a_thread() {
         assert_eq!(next(&mut pipeline), Some((1, None)));
         pipeline.state().keys().len()
     };
-    // Half of what tokio's have, as others are on it too.
+    // Half the stack of a tokio thread, which has other frames on it too.
     let thread = std::thread::Builder::new().stack_size(1 << 20);
     let keys = thread.spawn(move || [resolved(false), resolved(true)]);
     assert_eq!(keys.unwrap().join().unwrap(), [1, 0]);

@@ -1,5 +1,5 @@
-//! Compares the standby's keys with what the ledger knows of them, a page at a time between
-//! batches, and mends what others did to them. IO.
+//! Compares the standby's keys with the ledger, a page at a time between batches, and repairs
+//! changes that other clients made to them. IO.
 //!
 //! Nothing else writes the keys of a stream, so a difference is a client's mistake, or damage.
 //! A key that is missing or has another value is taken from the primary's client URLs, if they are
@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::compare::{Difference, Found, differences};
+use super::compare::{Difference, KeyMismatch, differences};
 use super::standby::{Auth, Leases, Pages, Standby};
-use super::{CommitError, Options, Replica, WriteError};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::client::Members;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
@@ -36,7 +36,7 @@ const MENDED_MAX: usize = 50;
 /// Comparisons for one request, as long as each of them mends something and leaves something.
 const PASSES_MAX: u32 = 5;
 
-/// When to look at what.
+/// The schedule and the progress of the checks.
 #[derive(Debug)]
 pub(super) struct Checks {
     every: Option<Duration>,
@@ -57,7 +57,7 @@ pub(super) struct Checks {
     damaged: Vec<Bytes>,
 }
 
-/// What a comparison of all keys found.
+/// The result of a comparison of all keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     pub keys: usize,
@@ -79,7 +79,7 @@ impl Checked {
 }
 
 impl Checks {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(options: &ReplicaOptions) -> Self {
         let every = options.check_every;
         let first = every.unwrap_or_default().min(SOON);
         let now = Instant::now();
@@ -150,7 +150,7 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Compares everything now, and mends what differs, also users and roles.
+    /// Compares all keys, users and roles now, and repairs the differences.
     ///
     /// # Errors
     /// If another process writes the stream, or the standby refuses.
@@ -194,7 +194,7 @@ impl<S: Standby + Leases> Replica<S> {
     pub fn check_now(&mut self) {
         self.checks.asked = Some(0);
         self.checks.next = Instant::now();
-        // What was compared before the request does not count.
+        // Pages compared before the request do not count.
         self.checks.rest.clear();
         self.auth.read_again();
     }
@@ -254,7 +254,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.repair(done).await
     }
 
-    /// What differs in the next page, or in as much of it as is mended at once.
+    /// The differences in the next page, up to as many as are repaired at once.
     async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
         let Some(range) = self.checks.rest.pop() else {
             return Ok(Vec::new());
@@ -265,11 +265,7 @@ impl<S: Standby + Leases> Replica<S> {
         let strayed = page.iter().filter(|there| self.has_strayed(there));
         self.checks.found.strayed += strayed.count();
         let last = page.last().filter(|_| !pages.is_over());
-        let rest = last.and_then(|last| range.after(&last.key));
-        // What is added after these keys is seen with the next page.
-        let end = rest.as_ref().map(|rest| rest.start().clone());
-        let seen = end.and_then(|end| KeyRange::between(range.start().clone(), end));
-        let seen = seen.unwrap_or_else(|| range.clone());
+        let (seen, rest) = range.split_after(last.map(|last| &last.key));
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
         let scope = &self.options.scope;
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);
@@ -304,7 +300,8 @@ impl<S: Standby + Leases> Replica<S> {
                 .map(|it| it.name.escape_ascii().to_string()),
             "somebody else changed keys of the standby"
         );
-        let is_wanted = |difference: &&Difference| !matches!(difference.found, Found::Leased(_));
+        let is_wanted =
+            |difference: &&Difference| !matches!(difference.found, KeyMismatch::Leased(_));
         let expected = differences.iter().filter(is_wanted);
         let expected = expected.filter_map(|difference| difference.expected.as_ref());
         let keys: Vec<_> = expected.map(|(key, _)| key.clone()).collect();
@@ -323,8 +320,8 @@ impl<S: Standby + Leases> Replica<S> {
                     continue;
                 }
                 // The lease may end before this is written, and the key with it.
-                (Some(_), Found::Leased(value)) => Some(value),
-                (Some((_, meta)), Found::Nothing | Found::OtherValue) => {
+                (Some(_), KeyMismatch::Leased(value)) => Some(value),
+                (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
                     let value = values.next().flatten();
                     value.filter(|value| digest_key.digest(value) == meta.digest)
                 }

@@ -1,7 +1,7 @@
 //! Deletes the keys of one entry that no transaction can name, in one revision of the standby. IO.
 //!
 //! ```text
-//! journals of the ledger; the checkpoint says what is under way     the keys are as before
+//! journals of the ledger; the checkpoint records the deletion       the keys are as before
 //! a lease of our own is granted, the keys are attached to it        the same values
 //! the checkpoint says that all of them are                          the entry is done from now on
 //! the lease is revoked                                              one revision: all are gone
@@ -15,16 +15,16 @@
 
 use bytes::Bytes;
 
-use super::commit::now;
+use super::commit::unix_now;
 use super::leased::Attaching;
 use super::standby::{Failure, Leases, Standby};
-use super::writer::{LeaseCall, Writer, Written};
-use super::{CommitError, Options, Replica, WriteError};
+use super::writer::{LeaseCall, StreamWriter, Written};
+use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
 use crate::ledger::deletes_of;
-use crate::pipeline::plan::{Batch, Origin, Write, list_max, nest};
+use crate::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
 use crate::pipeline::reserved;
 
 /// In seconds; etcd takes up to 285 years.
@@ -32,8 +32,8 @@ const TTL: i64 = 1_000_000_000;
 const KEYS_AT_ONCE: usize = 10_000;
 
 pub(super) struct Deleting<'a, S> {
-    pub(super) writer: &'a mut Writer<S>,
-    pub(super) options: &'a Options,
+    pub(super) writer: &'a mut StreamWriter<S>,
+    pub(super) options: &'a ReplicaOptions,
     pub(super) txn_ops_max: usize,
     pub(super) checkpoint: Checkpoint,
 }
@@ -45,7 +45,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         let Some(deletion) = self.checkpoint.deletion.clone() else {
             return Ok(Written::default());
         };
-        // Where a snapshot is due, it brings back what goes with the lease.
+        // If a snapshot is due, it restores the keys that are deleted with the lease.
         if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
             self.attach(&deletion).await?;
         }
@@ -116,7 +116,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     /// Writes with the checkpoint.
     pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
         self.checkpoint.batch += 1;
-        self.checkpoint.time = now();
+        self.checkpoint.time = unix_now();
         // This transaction and the end of the lease make events in revisions of their own.
         let reached = self.writer.written_at().unwrap_or_default() + 2;
         self.checkpoint
@@ -139,7 +139,7 @@ impl<S: Standby + Leases> Replica<S> {
         let (change, scope) = (batch.change(), &self.options.scope);
         let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
         let entry = batch.updates().last().filter(|_| only_deletes);
-        let Some((Origin::Entry(term, fingerprint), position)) =
+        let Some((UpdateOrigin::Entry(term, fingerprint), position)) =
             entry.map(|entry| (entry.origin, entry.position))
         else {
             return Err(CommitError::TooLarge(refused));

@@ -1,4 +1,4 @@
-//! What the ledger of a stream says while the stream goes on. IO.
+//! Reads the ledger of a stream while the stream goes on. IO.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::pipeline::resolve::PrimaryState;
 
 /// The primary state at a checkpoint.
 #[derive(Debug)]
-pub struct Known {
+pub struct RecordedState {
     pub checkpoint: Checkpoint,
     /// As it is stored, which may be in an older format.
     pub record: Bytes,
@@ -39,7 +39,7 @@ pub async fn state_at<S: Standby>(
     Ok(loaded.state)
 }
 
-/// Reads the ledger, or what it says of leases and users.
+/// Reads the whole ledger, or only its leases and users.
 ///
 /// # Errors
 /// If the standby has no such stream or refuses to be read; with [`Exit::CannotResume`] if the
@@ -48,7 +48,7 @@ pub async fn known<S: Standby>(
     standby: &mut S,
     stream: &str,
     wanted: Wanted,
-) -> Result<Known, Fatal> {
+) -> Result<RecordedState, Fatal> {
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -61,7 +61,7 @@ pub async fn known<S: Standby>(
         checkpoint.landed_at(stored.mod_revision);
         match ledger_of(standby, stream, &checkpoint, wanted).await {
             Ok(loaded) => {
-                return Ok(Known {
+                return Ok(RecordedState {
                     checkpoint,
                     record: stored.value,
                     written_at: stored.mod_revision,

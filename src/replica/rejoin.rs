@@ -1,7 +1,7 @@
 //! Makes the old primary the standby of the cluster that took its place. IO.
 //!
 //! ```text
-//! keys off their leases --> what it holds, as a ledger --> checkpoint: a snapshot is due
+//! keys off their leases --> its state, as a ledger --> checkpoint: a snapshot is due
 //! ```
 //!
 //! Its leases ran out while it was frozen. A moment after it takes writes again they would end, and
@@ -11,11 +11,11 @@
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::commit::now;
+use super::commit::unix_now;
 use super::events::is_seen;
 use super::leased::Attaching;
 use super::standby::{Failure, Guard, Standby};
-use super::writer::Writer;
+use super::writer::StreamWriter;
 use super::{WriteError, read_record};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
@@ -27,12 +27,12 @@ use crate::pipeline::resolve::PrimaryState;
 
 #[derive(Debug)]
 pub struct Rejoining<S> {
-    writer: Writer<S>,
+    writer: StreamWriter<S>,
     stream: String,
-    /// What its checkpoint is to say in the end.
+    /// The checkpoint to write at the end.
     checkpoint: Checkpoint,
     batch: u64,
-    /// What it kept of earlier ledgers is gone.
+    /// True once the records of earlier ledgers are deleted.
     is_cleared: bool,
     txn_ops_max: usize,
 }
@@ -41,7 +41,7 @@ pub struct Rejoining<S> {
 const LEDGER_BYTES_MAX: usize = 512 << 10;
 
 impl<S: Standby> Rejoining<S> {
-    /// Looks at what records of the stream it has. Writes nothing, so it may be frozen.
+    /// Reads the stream's records in the old primary. Writes nothing, so that may be frozen.
     pub async fn begin(
         mut standby: S,
         stream: &str,
@@ -51,7 +51,7 @@ impl<S: Standby> Rejoining<S> {
         let key = reserved::checkpoint_key(stream);
         let record = read_record(&mut standby, stream).await?;
         let guard = record.map_or(Guard::NoRecord, |(_, guard)| guard);
-        let writer = Writer::new(standby, key, guard, watch::Sender::default());
+        let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
         Ok(Self {
             writer,
             stream: stream.to_owned(),
@@ -123,7 +123,7 @@ impl<S: Standby> Rejoining<S> {
         };
         let checkpoint = Checkpoint {
             batch: self.batch,
-            time: now(),
+            time: unix_now(),
             ..checkpoint
         };
         let written = self.writer.write(writes, checkpoint.encode()).await?;

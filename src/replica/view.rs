@@ -1,4 +1,4 @@
-//! What a replica shows of itself.
+//! The status that a replica publishes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use super::Metrics;
 use super::auth::AuthView;
 use super::check::Checked;
 use super::install::Progress;
-use super::proof::History;
+use super::proof::RevisionHistory;
 use super::standby::shared::Neighbours;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
 
-/// Where a replica shows what it does; clones show the same.
+/// The channels on which a replica publishes its status; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Shown {
-    pub follow: watch::Sender<View>,
+    pub follow: watch::Sender<ReplicaView>,
     /// The revisions that the entries in the standby made.
-    pub history: watch::Sender<History>,
+    pub history: watch::Sender<RevisionHistory>,
     /// Up to here the standby lacks only entries that wait for the next revision, as no key shows
     /// them; 0 if none do.
     pub covered: watch::Sender<RaftIndex>,
@@ -44,8 +44,8 @@ pub struct Shown {
 
 impl Shown {
     pub fn clear(&self) {
-        self.follow.send_replace(View::default());
-        self.history.send_replace(History::default());
+        self.follow.send_replace(ReplicaView::default());
+        self.history.send_replace(RevisionHistory::default());
         self.covered.send_replace(RaftIndex(0));
         self.unknown.send_replace(BTreeMap::new());
         self.install.send_replace(None);
@@ -59,7 +59,7 @@ impl Shown {
 
 /// How far a replica has followed.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct ReplicaView {
     /// Last entry whose effect was worked out.
     pub resolved: RaftIndex,
     /// Last entry whose effect the standby holds.
@@ -103,7 +103,7 @@ pub struct View {
 pub struct BatchView {
     pub entries: usize,
     pub ops: usize,
-    /// Upper bound of what keys and values take in a request.
+    /// Upper bound on the size of the keys and values in a request.
     pub bytes: usize,
     /// From sending it to knowing that it is in the standby.
     pub took: Duration,

@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use super::page::Page;
 
-/// What a point stands for.
+/// The time span of a point.
 const EVERY: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 360;
 
 /// Points of the last hour, and the one that is still open.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct ChartHistory {
     points: VecDeque<Point>,
     open: Option<(Instant, Point)>,
     /// The primary's revision that the standby had reached at the last look.
@@ -58,7 +58,7 @@ impl Point {
     }
 }
 
-impl History {
+impl ChartHistory {
     /// Takes a look, to be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
         let is_following = page.phase == "streaming";
@@ -67,7 +67,7 @@ impl History {
         let point = Point {
             lag_seconds: page.known_lag().map(|lag| lag.seconds),
             is_in_sync: (page.phase != "waiting").then_some(page.not_in_sync.is_none()),
-            // What an installation brings at once is not the pace of the primary.
+            // The jump in revisions from an installation is not the pace of the primary.
             writes: revision
                 .zip(before)
                 .map(|(revision, before)| (revision - before).max(0)),
@@ -125,7 +125,7 @@ mod tests {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let board = Board::new("test", String::new(), Vec::new());
-        let mut history = History::default();
+        let mut history = ChartHistory::default();
         let mut note = |second: u64, phase: Phase| {
             board.phase.send_replace(phase);
             board.learner.send_modify(|view| {

@@ -16,7 +16,7 @@ use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::RaftIndex;
-use crate::replica::{Checked, Proof, View};
+use crate::replica::{Checked, Proof, ReplicaView};
 
 impl ProofPage {
     fn of(proof: &Proof, now: Instant) -> Option<Self> {
@@ -41,7 +41,7 @@ impl CheckPage {
 }
 
 impl RevisionPage {
-    fn of(view: &View) -> Self {
+    fn of(view: &ReplicaView) -> Self {
         Self {
             primary: view.primary_revision.0,
             primary_compact: view.compact_revision.0,
@@ -124,7 +124,7 @@ impl Page {
         page
     }
 
-    /// Works out what follows from the figures.
+    /// Draws the conclusions from the figures.
     fn conclude(
         &mut self,
         board: &Board,
@@ -194,7 +194,7 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
     since.unwrap_or_default().as_secs_f64()
 }
 
-/// The phase's name, what it waits for, and why it halted.
+/// The phase's name, why it waits, and why it halted.
 fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
     match phase {
         Phase::Waiting(what) => ("waiting", Some(what), None),
@@ -219,7 +219,7 @@ fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
 fn raft(
     board: &Board,
     learner: &crate::learner::LearnerView,
-    apply: &View,
+    apply: &ReplicaView,
     primary: Option<RaftIndex>,
     last_heard_seconds: Option<f64>,
 ) -> RaftPage {

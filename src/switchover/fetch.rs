@@ -1,7 +1,7 @@
-//! Fetches the database of a running primary, and what only a running member tells. IO.
+//! Fetches the database of a running primary, and the metadata that only a running member has. IO.
 //!
 //! From 3.5 on a database says up to which entry it goes, and of which term that is. Up to 3.4
-//! there is no term. It follows from what the member says before and after the snapshot: terms only
+//! there is no term. It follows from the member's status before and after the snapshot: terms only
 //! rise, so an entry that was applied between two of the same term has that term. For this some key
 //! must be written after the first answer, or have been the last thing that was.
 //!
@@ -27,15 +27,15 @@ use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile, Raft};
 
-/// What a database alone does not tell, as far as it is known.
+/// The metadata that a database alone does not hold, as far as it is known.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct DatabaseOrigin {
     pub(super) cluster: ClusterId,
     /// Unknown for a saved snapshot.
     around: Option<Around>,
 }
 
-/// What a member said before its snapshot, and still after it.
+/// A member's answers that were the same before and after its snapshot.
 #[derive(Clone, Debug)]
 struct Around {
     members: Vec<Member>,
@@ -70,7 +70,7 @@ pub(super) async fn fetch(
     primary: &Client,
     file: &File,
     ours: Option<&Bytes>,
-) -> Result<Origin, Fatal> {
+) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
         let member = Client {
@@ -108,7 +108,11 @@ pub async fn fetch_target(
     origin.target(file.path(), &raft)
 }
 
-async fn fetch_from(member: &Client, file: &File, ours: Option<&Bytes>) -> Result<Origin, Fatal> {
+async fn fetch_from(
+    member: &Client,
+    file: &File,
+    ours: Option<&Bytes>,
+) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
     let before = View::of(&cluster).await?;
     wait_for_write(&cluster, ours).await?;
@@ -127,7 +131,7 @@ async fn fetch_from(member: &Client, file: &File, ours: Option<&Bytes>) -> Resul
     }
     let [term, ..] = before.terms;
     let is_one = before.terms.iter().chain(&after.terms).all(|t| *t == term);
-    Ok(Origin {
+    Ok(DatabaseOrigin {
         cluster: before.cluster,
         around: Some(Around {
             members: before.members,
@@ -185,7 +189,7 @@ impl View {
     }
 }
 
-impl Origin {
+impl DatabaseOrigin {
     /// Of a saved snapshot.
     pub(super) fn of(cluster: ClusterId) -> Self {
         let around = None;

@@ -6,7 +6,7 @@
 //! the leader last.
 //!
 //! # Source
-//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on what is compacted.
+//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on the compact revision.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub struct Member {
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Report {
+pub struct MembersReport {
     /// All digests are of this revision.
     pub revision: i64,
     pub members: Vec<Member>,
@@ -96,7 +96,7 @@ impl Peer {
 }
 
 /// Compares all voters of a cluster, also those that `primary` does not name.
-pub async fn compare(primary: &Client) -> Result<Report, Fatal> {
+pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
     let (peers, unreachable) = Box::pin(peers(primary)).await?;
     let voters = peers.len() + unreachable.len();
     let mut attempts = 0;
@@ -113,7 +113,7 @@ pub async fn compare(primary: &Client) -> Result<Report, Fatal> {
         let verdict = judge(&members, voters);
         // Users may have changed between two answers.
         if verdict == Verdict::Same || attempts >= 2 {
-            return Ok(Report {
+            return Ok(MembersReport {
                 revision,
                 members,
                 unreachable,
@@ -163,7 +163,7 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
     Ok((peers, unreachable))
 }
 
-/// What each holds at one revision.
+/// Reads each member's digest at one common revision.
 async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal> {
     let mut revision = i64::MAX;
     for peer in peers {

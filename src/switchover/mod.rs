@@ -1,7 +1,7 @@
-//! The verbs of a switch-over: what each finds, does and says. IO.
+//! The commands of a switch-over: their checks, steps and reports. IO.
 //!
-//! The standby is written through [`crate::replica`] only; here is what surrounds that: what a lost
-//! primary still tells, whether to go on at all, and what clients must do afterwards.
+//! The standby is written through [`crate::replica`] only. This module does the rest: it recovers
+//! entries from a lost primary, decides whether to go on at all, and advises clients.
 
 mod abort;
 mod advice;
@@ -37,10 +37,10 @@ pub use drill::drill;
 pub use fetch::fetch_target;
 pub use forget::forget;
 pub use hold::hold_leases;
-pub use known::Known;
+pub use known::Assessment;
 pub use look::look;
 pub use promote::{clients_after_loss, promote};
 pub use ready::{Course, clients, ready_to_switch};
-pub use report::{Forecast, Report};
-pub use survey::{Answer, Status, Survey, must_be_one};
+pub use report::{Forecast, PromotionReport};
+pub use survey::{Status, Survey, SurveyAnswer, must_be_one};
 pub use switch::switch;

@@ -1,4 +1,4 @@
-//! What verbs do with a stream that others write, or that they write for a short time. IO.
+//! How commands access a stream that another process writes, or that they write briefly. IO.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -113,10 +113,10 @@ pub(super) fn options(
     standby: &Client,
     stream: &str,
     checkpoint: &Checkpoint,
-) -> Result<replica::Options, Fatal> {
+) -> Result<replica::ReplicaOptions, Fatal> {
     let scope = Scope::new(checkpoint.scope.clone())
         .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
-    Ok(replica::Options {
+    Ok(replica::ReplicaOptions {
         stream: stream.to_owned(),
         scope: Arc::new(scope),
         history: HistoryPolicy::Last,

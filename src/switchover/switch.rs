@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use super::clusters::Clusters;
 use super::hold::keep_leases;
-use super::known::Known;
+use super::known::Assessment;
 use super::promote::{finish, promote_alone, raise_index, take, told};
 use super::ready::{Course, INDEX_RAISED_MAX, prepare};
-use super::report::Report;
+use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{begin_thaw, wait_for_thaw};
 use super::watched::LastPoll;
@@ -33,7 +33,7 @@ const FROZEN_MAX: Duration = Duration::from_secs(10);
 const TAKEN_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What keeps a primary frozen that was to take writes again.
+/// Why a primary stays frozen after we tried to thaw it.
 enum Left {
     Nothing,
     /// Another switch-over to this standby, or to another one.
@@ -49,10 +49,10 @@ enum Left {
 /// after that the same command goes on, or [`super::call_off`] takes it back.
 pub async fn switch(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     course: Course,
     mut show: impl FnMut(&Done),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let switching = switch_alone(clusters, known, course, Steps::new(&mut show));
     let mut report = match Box::pin(switching).await {
         Err(error) if error.exit == Exit::Fenced => {
@@ -70,10 +70,10 @@ pub async fn switch(
 
 async fn switch_alone(
     clusters: &Clusters,
-    known: &Known,
+    known: &Assessment,
     course: Course,
     mut steps: Steps<'_>,
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     let promotion = clusters.promotion(&mut standby).await?;
     if promotion.is_some() != known.promotion.is_some() {
@@ -111,15 +111,15 @@ async fn switch_alone(
     Ok(report)
 }
 
-/// What clients wait for. The primary may be frozen for these members already.
+/// The part that clients wait for. The primary may be frozen for these members already.
 async fn freeze_and_open(
     clusters: &Clusters,
     primary: &Cluster,
     before: &[MemberId],
-    known: &Known,
+    known: &Assessment,
     last_poll: Option<LastPoll>,
     (kept, mut steps): (Kept, Steps<'_>),
-) -> Result<Report, Fatal> {
+) -> Result<PromotionReport, Fatal> {
     let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
     let freezing = Box::pin(freeze(
@@ -205,8 +205,8 @@ async fn freeze(
     }
 }
 
-/// Clears our own alarms after an error, unless another run promotes the standby, and says
-/// what came of it.
+/// Clears our own alarms after an error, unless another run promotes the standby, and reports the
+/// result.
 async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let now = match Box::pin(thaw_own(clusters, own)).await {
         Ok(Left::Nothing) => {

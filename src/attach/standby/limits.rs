@@ -1,4 +1,4 @@
-//! Learns what each member of a cluster takes, by requests that change nothing. IO.
+//! Finds the request limits of each member of a cluster, with requests that change nothing. IO.
 //!
 //! A member refuses a message that is too long before it reads it, and says how long one may be. So
 //! it is asked for a key with a name of that length: that is no write, and leaves no entry in the
@@ -16,22 +16,22 @@ use futures_util::future::join_all;
 use itertools::Itertools as _;
 
 use crate::attach::primary::PATIENCE;
-use crate::client::{Cluster, Options, Role};
+use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
-use crate::etcd::session::Session;
+use crate::etcd::session::AuthSession;
 use crate::peer::flags::Flags;
 
 /// etcd's own defaults.
 const REQUEST_BYTES: u64 = 3 << 19;
 const QUOTA_BYTES: u64 = 2 << 30;
-/// What a message may have beside a request.
+/// The overhead that a message may have on top of its request.
 const OVERHEAD_BYTES: u64 = 512 << 10;
 /// Longer ones are not tried: more memory than any member should need for one.
 const TRIED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(super) struct RequestLimits {
     pub(super) name: String,
     /// Its `--max-request-bytes`.
     pub(super) request_bytes: u64,
@@ -43,8 +43,8 @@ pub(super) struct Limits {
 pub(super) async fn of(
     members: &[Member],
     endpoints: &[String],
-    session: &Session,
-) -> (Vec<Limits>, Vec<String>) {
+    session: &AuthSession,
+) -> (Vec<RequestLimits>, Vec<String>) {
     let mut urls: Vec<&String> = endpoints.iter().collect();
     let theirs = members.iter().flat_map(|member| &member.client_urls);
     urls.extend(theirs.filter(|url| !endpoints.contains(url)));
@@ -70,8 +70,8 @@ struct Greeted {
     quota_bytes: Option<u64>,
 }
 
-async fn greet(url: &str, session: &Session) -> Option<(MemberId, Greeted)> {
-    let options = Options {
+async fn greet(url: &str, session: &AuthSession) -> Option<(MemberId, Greeted)> {
+    let options = ClusterOptions {
         role: Role::STANDBY,
         endpoints: vec![url.to_owned()],
         timeout: PATIENCE,
@@ -89,22 +89,22 @@ async fn greet(url: &str, session: &Session) -> Option<(MemberId, Greeted)> {
     Some((MemberId(status.header()?.member_id()), greeted))
 }
 
-async fn ask(greeted: &Greeted, name: &str) -> Option<Limits> {
+async fn ask(greeted: &Greeted, name: &str) -> Option<RequestLimits> {
     let member = &greeted.member;
     let flags = Flags::fetch(member.session().tls(), member.endpoint(), PATIENCE).await;
     let flags = flags.unwrap_or_default();
     let told = flags.number("max-request-bytes").unwrap_or(REQUEST_BYTES);
     let quota = flags.number("quota-backend-bytes");
     let quota = quota.filter(|quota| *quota > 0).unwrap_or(QUOTA_BYTES);
-    Some(Limits {
+    Some(RequestLimits {
         name: name.to_owned(),
         request_bytes: longest(member, told).await?,
         quota_bytes: greeted.quota_bytes.unwrap_or(quota),
     })
 }
 
-/// The longest request that it takes. What it was told is where to begin: a file or a variable may
-/// say something else.
+/// The longest request that the member accepts. `told` is only a starting point: a file or a
+/// variable may set another limit.
 async fn longest(member: &Cluster, told: u64) -> Option<u64> {
     let connection = member.link().await.ok()?;
     let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);

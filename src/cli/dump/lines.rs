@@ -1,4 +1,4 @@
-//! Entries as lines, with what they did where that can be worked out.
+//! Entries as lines, with their effects where these can be worked out.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,7 @@ use super::shown;
 use crate::etcd::ids::RaftIndex;
 use crate::learner::Membership;
 use crate::pipeline::entry::{self, Committed};
-use crate::pipeline::resolve::{Outcome, Resolved};
+use crate::pipeline::resolve::{EntryOutcome, Resolved};
 use crate::replay::offline::{self, Effects};
 
 /// Which entries are printed, and how.
@@ -59,7 +59,7 @@ impl<'a, W: Write> Lines<'a, W> {
         }
     }
 
-    /// What works out effects, as long as anything can.
+    /// The resolver of effects, as long as they can be worked out.
     pub(super) fn effects(&mut self) -> Option<&mut Effects> {
         self.effects.as_mut()
     }
@@ -111,14 +111,14 @@ impl<'a, W: Write> Lines<'a, W> {
         let Some(effects) = &mut self.effects else {
             return;
         };
-        // What the state holds already is not worked out again.
+        // Entries that the state already includes are not resolved again.
         if entry.index <= effects.state().position().index {
             return;
         }
         match effects.apply(entry) {
             Ok(resolved) => {
                 line.insert("effect".to_owned(), effect(&resolved));
-                if let Outcome::None(reason) = resolved.outcome {
+                if let EntryOutcome::None(reason) = resolved.outcome {
                     line.insert("no_effect".to_owned(), reason.into());
                 }
                 if resolved.disagreement.is_some() {
@@ -189,9 +189,9 @@ impl<'a, W: Write> Lines<'a, W> {
     }
 }
 
-/// What an entry did; null if it did nothing.
+/// The effect of an entry; null if it had none.
 fn effect(resolved: &Resolved) -> Value {
-    if matches!(resolved.outcome, Outcome::None(_)) {
+    if matches!(resolved.outcome, EntryOutcome::None(_)) {
         return Value::Null;
     }
     let mut shown = Fields::new();

@@ -13,7 +13,7 @@ use crate::etcd::version::Version;
 use crate::etcd::wal::{self, Directory, Wal, WalEnd};
 use crate::learner::{Membership, conf_state_to_raft};
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::replay::offline::{self, Compared, Effects, committed};
 use crate::snapshot;
@@ -93,7 +93,7 @@ fn membership(wal: &Wal<Directory>) -> Membership {
     Membership::new([], &group.map(conf_state_to_raft).unwrap_or_default())
 }
 
-/// What works out effects: from the first entry on, or from --state. None for a captured log that
+/// The resolver of effects: from the first entry on, or from --state. None for a captured log that
 /// needs a state and was given none.
 fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Effects>, Stop> {
     let first = wal.first();
@@ -108,7 +108,7 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
     for entry in wal.all_entries() {
         compared.look_at(&committed(entry.map_err(Stop::input)?));
     }
-    let settings = Settings {
+    let settings = ResolverSettings {
         digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         rules,
@@ -140,7 +140,7 @@ fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Eff
 
 fn from_database(
     path: &Path,
-    mut settings: Settings,
+    mut settings: ResolverSettings,
     compared: Compared,
 ) -> Result<Effects, String> {
     let Opened { file, contents, .. } = Opened::read(path, false)?;
@@ -168,7 +168,7 @@ fn from_database(
     Ok(effects)
 }
 
-/// What there is to say about the whole log, in order.
+/// The fields that describe the whole log, in order.
 fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
     let metadata = wal.metadata();
     let state = wal.hard_state();

@@ -1,12 +1,13 @@
 //! The findings before a promotion, and its report, for a person.
 
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::etcd::plural::counted;
-use crate::switchover::{Answer, Known, Remains, Report};
+use crate::replica::unix_now;
+use crate::switchover::{Assessment, PromotionReport, Remains, SurveyAnswer};
 
-pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
     // That of a watch cannot be compared with the members'.
     let index = match checkpoint.is_watched() {
@@ -57,9 +58,9 @@ pub(super) fn describe(known: &Known, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// What the standby lacks, and what becomes of it.
+/// Describes the entries that the standby lacks, and whether they are recovered or lost.
 pub(super) fn describe_missing(
-    known: &Known,
+    known: &Assessment,
     remains: &Remains,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -80,7 +81,7 @@ pub(super) fn describe_missing(
         )?;
     }
     describe_backlog(known, out)?;
-    let keeps_out = |answer: &Answer| answer.status.is_none();
+    let keeps_out = |answer: &SurveyAnswer| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
         Some(0) if known.checkpoint.is_watched() => {
@@ -114,7 +115,7 @@ pub(super) fn describe_missing(
     }
 }
 
-fn describe_backlog(known: &Known, out: &mut impl Write) -> io::Result<()> {
+fn describe_backlog(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     if let Some(backlog) = known.backlog() {
         writeln!(
             out,
@@ -136,8 +137,7 @@ fn describe_backlog(known: &Known, out: &mut impl Write) -> io::Result<()> {
 
 /// How long ago a time in seconds since 1970 was.
 fn ago(time: u64) -> String {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_secs());
+    let now = unix_now();
     if time == 0 {
         return "at an unknown time".to_owned();
     }
@@ -145,7 +145,7 @@ fn ago(time: u64) -> String {
     format!("{} ago", humantime::format_duration(age))
 }
 
-pub(super) fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
@@ -216,7 +216,7 @@ pub(super) fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     print_clients(report, out)
 }
 
-fn print_clients(report: &Report, out: &mut impl Write) -> io::Result<()> {
+fn print_clients(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "\nWhat clients must do:")?;
     for line in report.clients.lines() {
         writeln!(out, "- {line}")?;

@@ -1,4 +1,4 @@
-//! What the standby durably holds, and what the primary may be told of it.
+//! The position that the standby durably holds, and how much of it may be acknowledged.
 
 mod codec;
 mod deletion;
@@ -14,7 +14,7 @@ pub use codec::{CheckpointError, StreamRecord};
 pub use deletion::Deletion;
 pub use holder::Holder;
 pub use merged::Merged;
-pub use place::Place;
-pub use promotion::{Promotion, Step};
+pub use place::LedgerExtent;
+pub use promotion::{Promotion, PromotionStep};
 pub use record::{Basis, Checkpoint, Phase};
-pub use source::Source;
+pub use source::RecordedSource;

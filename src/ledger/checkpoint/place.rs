@@ -8,7 +8,7 @@ const NUMBER_MAX: u64 = 1 << 55;
 
 /// Which records of the ledger count.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LedgerExtent {
     /// Of the base.
     pub generation: u64,
     /// How many records the base has, numbered from 0.
@@ -17,11 +17,11 @@ pub struct Place {
     pub first_journal: u64,
     /// One after the last.
     pub next_journal: u64,
-    /// What the key of all digests was made of.
+    /// The random bytes from which the key of all digests is derived.
     pub digest_key: [u8; 32],
 }
 
-impl Place {
+impl LedgerExtent {
     #[must_use]
     pub fn empty(digest_key: [u8; 32]) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! Turns the bytes of committed entries into typed operations. Pure.
 //!
-//! What is not understood completely is refused: see [`decode`].
+//! An entry that is not understood completely is refused: see [`decode`].
 
 mod decode;
 mod error;
@@ -11,7 +11,7 @@ mod tests;
 
 pub use crate::etcd::schema::LeftOut;
 pub use decode::decode;
-pub use error::{EntryError, Problem};
+pub use error::{DecodeProblem, EntryError};
 pub use op::{Entry, Header, Op};
 
 use bytes::Bytes;

@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 
 use super::class::READ_ONLY;
-use super::error::Problem;
+use super::error::ResolveProblem;
 use super::rules::Rules;
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
 use crate::pipeline::freeze;
 
-/// What an entry did to an alarm. Alarms are not replayed, they would block the standby.
+/// The effect of an entry on an alarm. Alarms are not replayed, they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AlarmChange {
     Raised {
@@ -54,7 +54,7 @@ pub struct Alarms {
 pub(super) struct Candidates {
     /// The first is the reference, if one can be told.
     pub(super) layers: Vec<Layers>,
-    /// True if the first is what most members have.
+    /// True if most members have the first.
     pub(super) is_decidable: bool,
 }
 
@@ -158,7 +158,7 @@ impl Alarms {
         self.raised.iter().any(|(_, raised)| *raised == kind)
     }
 
-    /// What a request does to the set, or why nothing.
+    /// The effect of a request on the set, or why it has none.
     ///
     /// # Source
     /// etcd `server/etcdserver/apply.go`, `Alarm`, 3.4 and 3.5; `apply/uber_applier.go`, 3.6 on.
@@ -166,7 +166,7 @@ impl Alarms {
         &self,
         rules: &Rules,
         request: &AlarmRequest,
-    ) -> Result<Result<AlarmChange, &'static str>, Problem> {
+    ) -> Result<Result<AlarmChange, &'static str>, ResolveProblem> {
         let member = MemberId(request.member_id);
         let kind = request.alarm;
         let is_raised = self.raised.contains(&(member, kind));
@@ -174,7 +174,7 @@ impl Alarms {
             GET => Ok(Err(READ_ONLY)),
             ACTIVATE if kind == NONE && rules.alarm_none_ignored => Ok(Err("alarm of no type")),
             ACTIVATE if is_raised => Ok(Err("alarm is raised already")),
-            ACTIVATE if kind == NONE && member == MemberId(0) => Err(Problem::Poison(
+            ACTIVATE if kind == NONE && member == MemberId(0) => Err(ResolveProblem::Poison(
                 "an alarm of no type is raised for no member",
             )),
             ACTIVATE
@@ -182,7 +182,9 @@ impl Alarms {
                     && ![NO_SPACE, CORRUPT].contains(&kind)
                     && !self.is_raised(kind) =>
             {
-                Err(Problem::Poison("an alarm of an undefined type is raised"))
+                Err(ResolveProblem::Poison(
+                    "an alarm of an undefined type is raised",
+                ))
             }
             ACTIVATE => Ok(Ok(AlarmChange::Raised { member, kind })),
             CLEAR if !is_raised => Ok(Err("alarm is not raised")),

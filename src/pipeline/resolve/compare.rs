@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::digest::{Digest, Values};
-use super::error::{Problem, ShownKey};
+use super::error::{ResolveProblem, ShownKey};
 use super::state::{KeyMeta, PrimaryState};
 use crate::etcd::pb::etcdpb::Compare;
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
 use crate::etcd::range::KeyRange;
 
-/// What is known of a compare, or of several together.
+/// The result of a compare, or of several together, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Holds,
@@ -29,7 +29,7 @@ pub(super) fn decide_all(
     state: &PrimaryState,
     values: &Values,
     compares: &[Compare],
-) -> Result<Verdict, Problem> {
+) -> Result<Verdict, ResolveProblem> {
     let mut needed = BTreeSet::new();
     for compare in compares {
         match decide(state, values, compare)? {
@@ -45,7 +45,11 @@ pub(super) fn decide_all(
     })
 }
 
-fn decide(state: &PrimaryState, values: &Values, compare: &Compare) -> Result<Verdict, Problem> {
+fn decide(
+    state: &PrimaryState,
+    values: &Values,
+    compare: &Compare,
+) -> Result<Verdict, ResolveProblem> {
     let target = Target::of(state, compare);
     let range = KeyRange::of_request(&compare.key, &compare.range_end);
     let mut found = range
@@ -101,18 +105,18 @@ fn fetched<'v>(
     values: &'v Values,
     key: &[u8],
     meta: &KeyMeta,
-) -> Result<Option<&'v Bytes>, Problem> {
+) -> Result<Option<&'v Bytes>, ResolveProblem> {
     match values.of(key) {
         None => Ok(None),
         Some(Some(value)) if state.digest_key().digest(value) == meta.digest => Ok(Some(value)),
-        Some(_) => Err(Problem::StandbyDiffers {
+        Some(_) => Err(ResolveProblem::StandbyDiffers {
             key: ShownKey(Bytes::copy_from_slice(key)),
         }),
     }
 }
 
-/// What a compare looks at, with its operand; an operand of another target counts as none, which is
-/// zero or no bytes.
+/// The field that a compare reads, with its operand; an operand of another target counts as none,
+/// which is zero or no bytes.
 #[derive(Clone, Copy)]
 enum Target<'a> {
     /// A field of the key, which is 0 for a missing key, and the operand.
@@ -140,8 +144,6 @@ impl<'a> Target<'a> {
         }
     }
 }
-
-// What each target reads; all zero of a key that does not exist.
 
 /// Whether `operator` is satisfied by `order`; an unknown operator always is.
 fn matches(operator: i32, order: Ordering) -> bool {

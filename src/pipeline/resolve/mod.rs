@@ -1,4 +1,4 @@
-//! Works out what each entry did to the primary, from the entry and the state before it. Pure.
+//! Works out each entry's effect on the primary, from the entry and the state before it. Pure.
 //!
 //! ```text
 //! entry --decide--> Decision --apply--> Resolved
@@ -51,11 +51,11 @@ pub use auth::{
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};
 pub use doubt::{Evidence, Settled};
-pub use error::{Problem, ResolveError, ShownKey};
-pub use resolved::{Cause, Disagreement, Outcome, Resolved};
+pub use error::{ResolveError, ResolveProblem, ShownKey};
+pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub(in crate::pipeline) use rules::{LAST_KNOWN, known_releases};
 pub use rules::{Rules, UnknownVersion};
-pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, Settings};
+pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, ResolverSettings};
 
 use bytes::Bytes;
 
@@ -69,7 +69,7 @@ use effect::Decision;
     reason = "nearly all are done, and none is kept"
 )]
 pub enum Resolution {
-    /// The state is now the one after the entry, and this is what changed.
+    /// The state is now the one after the entry, and this is the change.
     Done(Resolved),
     /// The entry compares values by order, and these keys' values are missing, ascending. The state
     /// is unchanged. Write everything before the entry to the standby, read these keys there, and
@@ -81,7 +81,7 @@ impl PrimaryState {
     /// Takes in the entry after the last one.
     ///
     /// # Errors
-    /// What cannot be decided; the state is unchanged and the stream must halt.
+    /// If the entry cannot be decided; the state is unchanged and the stream must halt.
     pub fn resolve(&mut self, entry: &Entry) -> Result<Resolution, ResolveError> {
         self.resolve_with(entry, &Values::default())
     }
@@ -99,12 +99,12 @@ impl PrimaryState {
         };
         let expected = self.position.index.next();
         if entry.index != expected {
-            return Err(failed(Problem::OutOfOrder { expected }));
+            return Err(failed(ResolveProblem::OutOfOrder { expected }));
         }
         let decided = decide(self, values, entry).map_err(failed)?;
         let before = self.told.clone().unwrap_or_else(|| self.side());
         let (outcome, mut change) = match decided.decision {
-            Decision::Nothing(reason) => (Outcome::None(reason), Change::default()),
+            Decision::Nothing(reason) => (EntryOutcome::None(reason), Change::default()),
             Decision::Effect(effect) => effect.apply(self),
             Decision::Needs(mut keys) => {
                 keys.extend(values.keys().cloned());

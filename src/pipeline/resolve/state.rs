@@ -17,7 +17,7 @@ use crate::etcd::version::Version;
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;
 
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ResolverSettings {
     pub digest_key: DigestKey,
     /// The primary's smallest lease TTL in seconds, to which it raises smaller ones. It follows
     /// from the members' election timeout and is 2 with etcd's defaults.
@@ -38,6 +38,21 @@ pub struct KeyMeta {
     pub digest: Digest,
 }
 
+impl KeyMeta {
+    /// For a key of which only the value is known. No real key has these revisions, so it can only
+    /// be compared by value.
+    #[must_use]
+    pub fn of_value(digest: Digest) -> Self {
+        Self {
+            created: Revision(0),
+            modified: Revision(0),
+            version: 0,
+            lease: LeaseId(0),
+            digest,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,
@@ -52,7 +67,7 @@ impl Lease {
         self.ttl
     }
 
-    /// What was left of the TTL in seconds at the last checkpoint of the lease; 0 without one.
+    /// The remaining TTL in seconds at the last checkpoint of the lease; 0 without one.
     #[must_use]
     pub fn remaining(&self) -> i64 {
         self.remaining
@@ -88,7 +103,7 @@ impl Position {
 /// Holds no part of an entry's buffer: keys are copied.
 #[derive(Clone, Debug)]
 pub struct PrimaryState {
-    pub(super) settings: Settings,
+    pub(super) settings: ResolverSettings,
     pub(super) position: Position,
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
@@ -113,7 +128,7 @@ impl PrimaryState {
     /// A state at `position` without keys, leases, users, roles and alarms, to be filled by the
     /// `restore_` functions.
     #[must_use]
-    pub fn new(settings: Settings, position: Position) -> Self {
+    pub fn new(settings: ResolverSettings, position: Position) -> Self {
         Self {
             settings,
             position,
@@ -235,7 +250,7 @@ impl PrimaryState {
     }
 
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &ResolverSettings {
         &self.settings
     }
 
@@ -254,7 +269,7 @@ impl PrimaryState {
         &self.alarms
     }
 
-    /// What is known of `key`; None if it does not exist.
+    /// The metadata of `key`; None if it does not exist.
     #[must_use]
     pub fn key(&self, key: &[u8]) -> Option<&KeyMeta> {
         self.keys.get(key)
@@ -339,14 +354,14 @@ impl PrimaryState {
         }
     }
 
-    /// Notes what is left of a lease, if that exists.
+    /// Notes the remaining TTL of a lease, if that exists.
     pub(super) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.remaining = remaining;
         }
     }
 
-    /// Moves the compact revision, and forgets what is dangerous only above it.
+    /// Moves the compact revision, and forgets the `reputs` up to it: only later ones can harm.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.position.compact_revision = revision;
         self.reputs = self

@@ -13,7 +13,7 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::ledger::{Damaged, Ledger, Loaded, Loader};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, Rules, Settings,
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules,
 };
 use crate::replica::standby::{Failure, KeyValue, Pages, Standby};
 
@@ -46,7 +46,7 @@ pub(in crate::replica) async fn ledger_of<S: Standby>(
     })
 }
 
-/// What the standby holds of the primary; none if told to stop. Waits while it does not answer.
+/// Loads the primary state from the standby; none if told to stop. Waits while it does not answer.
 pub(super) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -114,7 +114,7 @@ async fn load_held<S: Standby>(
     }
 }
 
-/// What the standby holds once a deletion is done that was under way when it was loaded.
+/// Reloads the state after finishing a deletion that was under way at the first load.
 pub(super) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -166,8 +166,8 @@ fn new_digest_key() -> DigestKey {
     DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)))
 }
 
-fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> Settings {
-    Settings {
+fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> ResolverSettings {
+    ResolverSettings {
         digest_key,
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
         rules,

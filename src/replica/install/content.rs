@@ -1,20 +1,20 @@
-//! What the standby's own keys tell, where no ledger counts. IO.
+//! Builds a state from the standby's own keys, for when there is no ledger to trust. IO.
 
-use crate::etcd::ids::{LeaseId, RaftIndex, Revision};
-use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, Settings};
+use crate::etcd::ids::{RaftIndex, Revision};
+use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
-use crate::replica::writer::{WriteError, Writer};
+use crate::replica::writer::{StreamWriter, WriteError};
 
-/// What the standby itself holds in `scope`, under the primary's names, as a state that knows
-/// values, and no revisions.
+/// Reads the standby's keys in `scope`, under the primary's names, into a state that knows their
+/// values but not their revisions.
 ///
 /// # Errors
 /// [`WriteError::Refused`] if the standby refuses to be read; other failures are waited out.
 pub(in crate::replica) async fn content_of<S: Standby>(
-    writer: &mut Writer<S>,
+    writer: &mut StreamWriter<S>,
     scope: &Scope,
-    settings: Settings,
+    settings: ResolverSettings,
 ) -> Result<PrimaryState, WriteError> {
     let digest_key = settings.digest_key.clone();
     let nowhere = Position {
@@ -28,13 +28,7 @@ pub(in crate::replica) async fn content_of<S: Standby>(
         while !pages.is_over() {
             for found in writer.page(&mut pages).await? {
                 if let Some(key) = scope.to_primary(&found.key) {
-                    let meta = KeyMeta {
-                        created: Revision(0),
-                        modified: Revision(0),
-                        version: 0,
-                        lease: LeaseId(0),
-                        digest: digest_key.digest(&found.value),
-                    };
+                    let meta = KeyMeta::of_value(digest_key.digest(&found.value));
                     state.restore_key(&key, meta);
                 }
             }

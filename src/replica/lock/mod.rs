@@ -2,8 +2,8 @@
 //!
 //! It is a lease in the standby with a fixed id and no keys: it cannot be granted twice, and ends
 //! by itself after its holder's death. It only keeps replicas out of each other's way: late writes
-//! are harmless by the guard of each transaction ([`Writer`](super::Writer)). So the first thing
-//! that a new holder writes is a checkpoint in its own name.
+//! are harmless by the guard of each transaction ([`StreamWriter`](super::StreamWriter)). So the
+//! first thing that a new holder writes is a checkpoint in its own name.
 //!
 //! A replica that sees that the holder has ended does not wait for the end of the lease:
 //!
@@ -21,13 +21,13 @@ use tokio::time::{sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::claim::{ContactError, Patience, failed, unless_promoted};
-use super::commit::now;
+use super::commit::unix_now;
 use super::standby::{Failure, Leases, Standby};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
 use others::Others;
-use state::{Held, Line, Next};
+use state::{HeldLock, Line, Next};
 
 pub use state::{Lost, lease_of, thaw_of};
 
@@ -73,12 +73,12 @@ pub enum WaitsFor {
 pub struct Lock<S> {
     standby: S,
     lease: LeaseId,
-    held: Held,
+    held: HeldLock,
     holder: Holder,
 }
 
 impl<S: Standby + Leases> Lock<S> {
-    /// Waits until the lock is ours; none if told to stop. `show` hears what is waited for.
+    /// Waits until the lock is ours; none if told to stop. `show` receives the reason for waiting.
     ///
     /// # Errors
     /// If the stream has ended, something else has taken it, or the standby refuses us.
@@ -112,7 +112,7 @@ impl<S: Standby + Leases> Lock<S> {
                         holder: Holder {
                             replica: wanted.replica,
                             url: wanted.url.clone(),
-                            since: now(),
+                            since: unix_now(),
                             others: Vec::new(),
                         },
                     }));
@@ -187,7 +187,7 @@ impl<S: Standby + Leases> Lock<S> {
     /// Takes the lock again that was lost, for a replica that is the only one.
     ///
     /// # Cancel safety
-    /// Cancel safe: what was granted meanwhile ends by itself.
+    /// Cancel safe: a lease granted meanwhile expires by itself.
     pub async fn regain(&mut self) {
         let ttl = self.held.ttl();
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
@@ -206,7 +206,7 @@ impl<S: Standby + Leases> Lock<S> {
                 }
             };
             if timeout_at((sent + ttl).into(), taking).await == Ok(true) {
-                self.held = Held::new(sent, ttl);
+                self.held = HeldLock::new(sent, ttl);
                 return;
             }
             self.standby.try_another_endpoint();
@@ -230,7 +230,7 @@ async fn try_take<S: Standby + Leases>(
     wanted: &Wanted,
     line: &mut Line,
     others: &mut Others,
-) -> Result<Result<Held, String>, ContactError> {
+) -> Result<Result<HeldLock, String>, ContactError> {
     let (stream, lease) = (&wanted.stream, lease_of(&wanted.stream));
     let is_free = !standby.is_granted(lease).await.map_err(failed)?;
     let (checkpoint, _) = unless_promoted(standby, stream).await?.unzip();
@@ -264,7 +264,7 @@ async fn try_take<S: Standby + Leases>(
     match standby.grant(&[(lease, ttl)]).await.pop() {
         Some(Err(Failure::Already(_))) => Ok(Err(held_by())),
         Some(Err(failure)) => Err(failed(failure)),
-        Some(Ok(())) | None => Ok(Ok(Held::new(sent, wanted.ttl))),
+        Some(Ok(())) | None => Ok(Ok(HeldLock::new(sent, wanted.ttl))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! When a lock is held, and what a replica without it does. Pure.
+//! When a lock counts as held, and how a replica without it behaves. Pure.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ pub fn thaw_of(stream: &str) -> LeaseId {
 /// A lock that is ours. Other replicas may have it one TTL after its last renewal; as all use one
 /// id, the standby would then renew theirs for us.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldLock {
     /// When the last request was sent that granted or renewed it.
     renewed: Instant,
     ttl: Duration,
@@ -39,7 +39,7 @@ pub enum Lost {
     Ended,
 }
 
-impl Held {
+impl HeldLock {
     /// By a request that was sent then.
     pub(super) fn new(sent: Instant, ttl: Duration) -> Self {
         Self { renewed: sent, ttl }
@@ -58,7 +58,7 @@ impl Held {
         (sent + self.ttl / 3).min(self.ends_at())
     }
 
-    /// It is lost then, whatever the standby says later.
+    /// The lock is lost at this time, even if the standby later says otherwise.
     pub(super) fn ends_at(&self) -> Instant {
         self.renewed + self.ttl
     }
@@ -84,7 +84,7 @@ impl Held {
     }
 }
 
-/// What the peer ports of the other replicas tell: the one with the lock listens, and no other.
+/// The result of probing the other replicas' peer ports: only the one with the lock listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Listening,
@@ -176,7 +176,7 @@ mod tests {
     fn a_lock_is_lost_one_ttl_after_its_last_renewal() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let held = Held::new(at(0), TTL);
+        let held = HeldLock::new(at(0), TTL);
         assert!(held.renew_at() < at(2));
         assert_eq!(held.check(at(4)), Ok(()));
         assert_eq!(held.check(at(5)), Err(Lost::Late(TTL)));

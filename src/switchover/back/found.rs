@@ -1,14 +1,14 @@
-//! What the old primary is, and what only it has. IO.
+//! Inspects the old primary, and finds the data that only it has. IO.
 
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use super::options::Options;
+use super::options::RejoinOptions;
 use super::surplus::Surplus;
 use crate::client::{Cluster, Role};
-use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::{Basis, Checkpoint, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
@@ -19,14 +19,14 @@ use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_use
 use crate::snapshot::{self, DbFile};
 use crate::switchover::steps::Steps;
 
-/// What was found; nothing is overwritten yet.
+/// The result of the inspection; nothing is overwritten yet.
 #[derive(Debug)]
-pub struct Found {
+pub struct OldPrimary {
     pub old: ClusterId,
     pub new: ClusterId,
     pub old_revision: i64,
     pub new_revision: i64,
-    /// What only the old primary has; none if that cannot be, or is settled.
+    /// The data that only the old primary has; empty if there can be none, or that is settled.
     pub surplus: Surplus,
     /// Its database, if there is anything.
     pub saved: Option<PathBuf>,
@@ -39,12 +39,12 @@ pub(super) enum Task {
     Nothing(Box<Checkpoint>),
     /// An installation was interrupted.
     Install,
-    Rejoin(Box<Held>),
+    Rejoin(Box<OldPrimaryState>),
 }
 
-/// What the old primary holds, and what its checkpoint is to say.
+/// The old primary's state, and the checkpoint that it is to get.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct OldPrimaryState {
     pub(super) state: PrimaryState,
     pub(super) leased: Vec<Bytes>,
     pub(super) checkpoint: Checkpoint,
@@ -62,7 +62,7 @@ struct Both {
 const TURNED: &str = "--standby-endpoints is the old primary, which will be overwritten, and \
                       --primary-endpoints the cluster that clients use now";
 
-impl Found {
+impl OldPrimary {
     /// True if the old primary is a standby already.
     #[must_use]
     pub fn is_standby(&self) -> bool {
@@ -70,15 +70,15 @@ impl Found {
     }
 }
 
-impl Options {
-    /// Finds out what only the old primary has, and saves that. No client can change it from then
+impl RejoinOptions {
+    /// Finds and saves the data that only the old primary has. No client can change it from then
     /// on, unless `is_dry`: then nothing is changed or kept.
-    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<Found, Fatal> {
+    pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
         let mut both = Box::pin(self.both()).await?;
         let record = self.promotion(&mut both).await?;
         let (old_revision, _) = both.old.size().await?;
         let (new_revision, _) = both.new.size().await?;
-        let mut found = Found {
+        let mut found = OldPrimary {
             old: both.old_id,
             new: both.new_id,
             old_revision,
@@ -238,7 +238,7 @@ impl Options {
         Ok(Some(checkpoint))
     }
 
-    /// Saves the old primary's database, and reads what it holds. The digests are made as those of
+    /// Saves the old primary's database, and reads its state. The digests are made as those of
     /// `known`.
     async fn save(
         &self,
@@ -281,7 +281,7 @@ impl Options {
         Fatal::new(Exit::Failed, message)
     }
 
-    fn keep(&self, file: NamedTempFile, found: &Found) -> Result<PathBuf, Fatal> {
+    fn keep(&self, file: NamedTempFile, found: &OldPrimary) -> Result<PathBuf, Fatal> {
         let name = format!("old-primary-{}-{}.db", found.old, found.old_revision);
         let path = self.folder.join(name);
         let kept = file.persist(&path);
@@ -305,15 +305,15 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
     scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
 }
 
-/// What the old primary holds. Its revisions count only if it is unchanged, and if the new one has
+/// The old primary's state. Its revisions count only if it is unchanged, and if the new one has
 /// them, too; else each value is compared.
 fn held(
     old: PrimaryState,
-    found: &Found,
+    found: &OldPrimary,
     was: &Checkpoint,
     scope: &Scope,
     is_unchanged: bool,
-) -> Held {
+) -> OldPrimaryState {
     let leases = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
     let leased = leases.filter(|key| scope.contains(key));
     let leased = leased.map(Bytes::copy_from_slice).collect();
@@ -344,7 +344,7 @@ fn held(
         aligned,
         ..beginning
     };
-    Held {
+    OldPrimaryState {
         state,
         leased,
         checkpoint,
@@ -355,14 +355,7 @@ fn held(
 fn by_value(old: &PrimaryState) -> PrimaryState {
     let mut state = PrimaryState::new(old.settings().clone(), old.position());
     for (key, meta) in old.keys() {
-        let meta = KeyMeta {
-            created: Revision(0),
-            modified: Revision(0),
-            version: 0,
-            lease: LeaseId(0),
-            digest: meta.digest,
-        };
-        state.restore_key(key, meta);
+        state.restore_key(key, KeyMeta::of_value(meta.digest));
     }
     state.restore_auth(old.auth().clone());
     state

@@ -1,12 +1,12 @@
-//! Opens the old primary for writes of ours, and brings it to what the new one has. IO.
+//! Opens the old primary for our writes, and brings it to the state of the new one. IO.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
-use super::found::{Found, Held, Task};
-use super::options::Options;
+use super::found::{OldPrimary, OldPrimaryState, Task};
+use super::options::RejoinOptions;
 use super::surplus::Surplus;
 use crate::client::Role;
 use crate::config::Client;
@@ -24,7 +24,7 @@ use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Report {
+pub struct RejoinReport {
     pub stream: String,
     /// The old primary.
     #[serde(serialize_with = "as_text")]
@@ -34,7 +34,7 @@ pub struct Report {
     /// Up to where in the primary's log the standby holds everything.
     pub index: RaftIndex,
     pub revision: Revision,
-    /// What only the old primary had.
+    /// The data that only the old primary had.
     pub lost: Surplus,
     /// Where that is.
     pub saved: Option<PathBuf>,
@@ -53,19 +53,23 @@ pub struct Report {
 /// Clients that were not moved try again and again.
 const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
 
-impl Options {
-    /// Makes the old primary the standby of the new one. What only it has is gone then.
+impl RejoinOptions {
+    /// Makes the old primary the standby of the new one. Data that only it has is lost.
     ///
     /// # Errors
     /// [`Fatal`]; the same command goes on.
-    pub async fn rejoin(&self, found: Found, mut steps: Steps<'_>) -> Result<Report, Fatal> {
-        let mut report = Report {
+    pub async fn rejoin(
+        &self,
+        found: OldPrimary,
+        mut steps: Steps<'_>,
+    ) -> Result<RejoinReport, Fatal> {
+        let mut report = RejoinReport {
             stream: self.stream.clone(),
             standby: found.old,
             primary: found.new,
             lost: found.surplus,
             saved: found.saved,
-            ..Report::default()
+            ..RejoinReport::default()
         };
         if let Task::Nothing(checkpoint) = found.task {
             steps.done("it is a standby already".to_owned());
@@ -73,7 +77,7 @@ impl Options {
             report.steps = steps.into_done();
             return Ok(report);
         }
-        // First what takes long: then clients have little time to write to the old primary.
+        // The slow step comes first, so that clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
         steps.done(format!(
@@ -104,7 +108,7 @@ impl Options {
         let Task::Rejoin(held) = task else {
             return old.thaw(&frozen_by).await;
         };
-        let Held {
+        let OldPrimaryState {
             mut state,
             leased,
             checkpoint,
@@ -140,7 +144,7 @@ impl Options {
     async fn install(
         &self,
         target: Target,
-        report: &mut Report,
+        report: &mut RejoinReport,
         steps: &mut Steps<'_>,
     ) -> Result<(), Fatal> {
         let old = self.of(&self.standby);
@@ -184,7 +188,7 @@ impl Options {
     }
 }
 
-impl Report {
+impl RejoinReport {
     fn note(&mut self, checkpoint: &Checkpoint) {
         self.index = checkpoint.index;
         self.revision = checkpoint.revision;

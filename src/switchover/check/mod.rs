@@ -1,8 +1,8 @@
-//! `check`: whether the standby holds what the primary has, while clients write. IO.
+//! `check`: compares the standby with the primary while clients write. IO.
 //!
 //! A part of the standby is read together with the checkpoint, which names the primary's revision
-//! that it belongs to. The same part of the primary is read at that revision. So whatever differs
-//! is a difference, and nothing must stand still. Neither side keeps its history for long: each
+//! that it belongs to. The same part of the primary is read at that revision. So every mismatch is
+//! a real difference, and neither side has to pause. Neither side keeps its history for long: each
 //! part has a pair of revisions of its own.
 //!
 //! A quick comparison takes no value from the primary. The ledger has digests of the standby's
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::difference::{Differences, Kind};
-use self::reader::{Page, Reader, Unread, bytes_of};
+use self::reader::{Reader, Unread, bytes_of};
 use crate::client::{Role, Wait};
 use crate::config::Client;
 use crate::etcd::ids::LeaseId;
@@ -32,22 +32,22 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::standby::shared::Copies;
-use crate::replica::{Known, Wanted, following, known};
+use crate::replica::{RecordedState, Wanted, following, known};
 use crate::switchover::survey::must_be_one;
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct CheckOptions {
     pub standby: Client,
     pub primary: Client,
     pub stream: String,
     /// Take no values from the primary.
     pub quick: bool,
-    /// What may be read of each cluster.
+    /// The limit on the read rate, for each cluster.
     pub bytes_per_second_max: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Report {
+pub struct CheckReport {
     pub keys: u64,
     /// How many there are, about: all keys of the primary.
     #[serde(skip)]
@@ -56,19 +56,19 @@ pub struct Report {
     pub leases: usize,
     /// The primary's revision that was looked at last.
     pub revision: i64,
-    /// What the primary's revision was then.
+    /// The primary's latest revision at that time.
     pub latest_revision: i64,
     pub differences: Differences,
     /// Keys of a shared scope in whose place another writer's key stands.
     pub shadowed: usize,
     /// Users and roles that differ, in words.
     pub users: Vec<String>,
-    /// What the ledger has otherwise than the primary, in words: nothing but a new snapshot mends
-    /// it.
+    /// The differences between the ledger and the primary, in words. Only a new snapshot repairs
+    /// them.
     pub ledger: Vec<String>,
     /// Why leases and users were not compared, if so.
     pub not_compared: Option<String>,
-    /// What differed before the standby was mended, if it was.
+    /// The differences before the standby was repaired, if it was.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
     #[serde(skip)]
@@ -91,7 +91,7 @@ const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const DELETION: &str = "the end of a large deletion";
 const UNDER_WAY: &str = "a running syncer finishes it";
 
-impl Report {
+impl CheckReport {
     #[must_use]
     pub fn is_equal(&self) -> bool {
         self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
@@ -111,20 +111,20 @@ impl Report {
     }
 }
 
-impl Options {
+impl CheckOptions {
     /// Compares all keys in the stream's scope, leases, users and roles; `show` hears how far it
     /// is.
-    pub async fn check(&self, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
+    pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
         Box::pin(self.check_after(None, show)).await
     }
 
     async fn check_after(
         &self,
         quiet: Option<state::Quiet>,
-        mut show: impl FnMut(&Report),
-    ) -> Result<Report, Fatal> {
+        mut show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
         let began = Instant::now();
-        let mut report = Report::default();
+        let mut report = CheckReport::default();
         let mut both = Box::pin(Both::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
         for part in parts {
@@ -162,11 +162,15 @@ impl Options {
         Ok(report)
     }
 
-    /// Mends what was found, and compares once more.
-    pub async fn repair(&self, found: Report, show: impl FnMut(&Report)) -> Result<Report, Fatal> {
+    /// Repairs the differences in `found`, and compares once more.
+    pub async fn repair(
+        &self,
+        found: CheckReport,
+        show: impl FnMut(&CheckReport),
+    ) -> Result<CheckReport, Fatal> {
         let by = Box::pin(self.mend(found.bytes)).await?;
         let report = Box::pin(self.check_after(found.quiet, show)).await?;
-        Ok(Report {
+        Ok(CheckReport {
             repaired: Some(Repaired {
                 by,
                 differences: found.differences,
@@ -178,19 +182,19 @@ impl Options {
 }
 
 struct Both<'a> {
-    options: &'a Options,
+    options: &'a CheckOptions,
     primary: Reader,
     standby: Reader,
     scope: Scope,
-    /// What the ledger says; of keys without a lease in a quick comparison only. None if it is
-    /// damaged.
-    known: Option<Known>,
+    /// The ledger's state, with keys that have no lease only in a quick comparison. None if the
+    /// ledger is damaged.
+    known: Option<RecordedState>,
     /// The record of its checkpoint, until another one is found there.
     latest: Option<Bytes>,
 }
 
 impl<'a> Both<'a> {
-    async fn open(options: &'a Options, report: &mut Report) -> Result<Self, Fatal> {
+    async fn open(options: &'a CheckOptions, report: &mut CheckReport) -> Result<Self, Fatal> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
@@ -248,11 +252,11 @@ impl<'a> Both<'a> {
         Ok(())
     }
 
-    /// Compares the first keys of a range of the standby; what is left of it.
+    /// Compares the first keys of a range of the standby; returns the rest of the range.
     async fn compare(
         &mut self,
         range: KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Fatal> {
         let key = reserved::checkpoint_key(&self.options.stream);
         let mut attempts = 0;
@@ -265,17 +269,13 @@ impl<'a> Both<'a> {
                 continue;
             }
             attempts += 1;
-            let (seen, rest) = seen(range.clone(), &page);
+            let (seen, rest) = range.split_after(page.continues_after());
             self.primary.fit_as(&self.standby);
             let scope = &self.scope;
-            let rows = match scope.range_to_primary(&seen) {
-                Some(wanted) => {
-                    let name = |key: &Bytes| scope.to_standby(key);
-                    let revision = checkpoint.revision;
-                    self.primary.rows(&wanted, revision, true, name).await
-                }
-                None => Ok(Vec::new()),
-            };
+            let rows = self
+                .primary
+                .rows(scope, &seen, checkpoint.revision, true)
+                .await;
             let rows = match rows {
                 Ok(rows) => rows,
                 Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
@@ -311,17 +311,6 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
     let key = scope.to_primary(name);
     let meta = key.and_then(|key| state.key(&key));
     meta.map_or(LeaseId(0), |meta| meta.lease)
-}
-
-/// The part of a range that a page shows, and the rest of it. What is added after these keys is
-/// seen with the next page.
-fn seen(range: KeyRange, page: &Page) -> (KeyRange, Option<KeyRange>) {
-    let last = page.keys.last().filter(|_| page.has_more);
-    let Some(rest) = last.and_then(|last| range.after(&last.key)) else {
-        return (range, None);
-    };
-    let seen = KeyRange::between(range.start().clone(), rest.start().clone());
-    (seen.unwrap_or(range), Some(rest))
 }
 
 fn decode(record: Option<Bytes>) -> Result<Checkpoint, Fatal> {

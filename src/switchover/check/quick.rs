@@ -4,21 +4,19 @@
 //! All are read at the revisions to which the ledger belongs. Once those are compacted, it is read
 //! again, and the rest is compared with that.
 
-use bytes::Bytes;
-
 use super::reader::{Page, Unread, bytes_of};
-use super::{ATTEMPTS_MAX, Both, Report, WAIT, seen};
+use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::reserved;
 use crate::replica::compare;
 
 impl Both<'_> {
-    /// Compares the first keys of a range of the standby; what is left of it.
+    /// Compares the first keys of a range of the standby; returns the rest of the range.
     pub(super) async fn compare_known(
         &mut self,
         range: KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Fatal> {
         let mut attempts = 0;
         loop {
@@ -37,7 +35,7 @@ impl Both<'_> {
     async fn try_compare_known(
         &mut self,
         range: &KeyRange,
-        report: &mut Report,
+        report: &mut CheckReport,
     ) -> Result<Option<KeyRange>, Unread> {
         let newest = self.newest(range).await?;
         let Some(known) = &self.known else {
@@ -47,15 +45,9 @@ impl Both<'_> {
             Some(page) => page,
             None => self.standby.page_at(range, known.written_at).await?,
         };
-        let (seen, rest) = seen(range.clone(), &page);
+        let (seen, rest) = range.split_after(page.continues_after());
         let (scope, revision) = (&self.scope, known.checkpoint.revision);
-        let rows = match scope.range_to_primary(&seen) {
-            Some(wanted) => {
-                let name = |key: &Bytes| scope.to_standby(key);
-                self.primary.rows(&wanted, revision, false, name).await?
-            }
-            None => Vec::new(),
-        };
+        let rows = self.primary.rows(scope, &seen, revision, false).await?;
         report.keys += rows.len() as u64;
         report.bytes += bytes_of(&page) as u64;
         report.revision = revision.0;
@@ -69,8 +61,8 @@ impl Both<'_> {
         Ok(rest)
     }
 
-    /// The first keys as they are now, if the ledger was read at the latest checkpoint: whatever is
-    /// new there is another client's.
+    /// The first keys as they are now, if the ledger was read at the latest checkpoint: any new
+    /// write there is another client's.
     async fn newest(&mut self, range: &KeyRange) -> Result<Option<Page>, Unread> {
         let Some(latest) = &self.latest else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The order of a role's permissions, which decides what a later grant replaces.
+//! The order of a role's permissions, which decides which one a later grant replaces.
 //!
 //! The primary appends and then sorts by key with Go's unstable sort. For permissions of one key
 //! the outcome depends on the Go release that etcd was built with. Up to twelve there are two
@@ -10,19 +10,19 @@ use bytes::Bytes;
 use itertools::Itertools as _;
 
 use super::state::{Permission, Role};
-use crate::pipeline::resolve::error::Problem;
+use crate::pipeline::resolve::error::ResolveProblem;
 
 /// Grants a permission to a role.
 ///
 /// # Source
 /// etcd `server/auth/store.go`, `RoleGrantPermission`.
-pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), Problem> {
+pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProblem> {
     let same_range = |old: &Permission| old.range_end == new.range_end;
     let first = role.permissions.partition_point(|old| old.key < new.key);
     let after = role.permissions.partition_point(|old| old.key <= new.key);
     let of_key = role.permissions.get(first..after).unwrap_or_default();
     if role.unordered.contains(&new.key) && of_key.iter().any(same_range) {
-        return Err(Problem::Undecided(
+        return Err(ResolveProblem::Undecided(
             "the role holds several permissions of this key in an unknown order",
         ));
     }
@@ -68,7 +68,7 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
         .collect()
 }
 
-/// What Go before 1.19 does to a short list before it inserts.
+/// The pass that Go before 1.19 makes over a short list before its insertion sort.
 fn shell_pass(permissions: &mut [Permission]) {
     for i in SHELL_GAP..permissions.len() {
         if permissions[i].key < permissions[i - SHELL_GAP].key {

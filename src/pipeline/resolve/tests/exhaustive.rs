@@ -1,7 +1,7 @@
 //! Every history of up to four ops over two keys and two leases: each put, delete, grant, revoke
 //! and compaction, and one Txn for each way in which requests of a Txn can meet.
 
-use super::harness::{Step, Trio};
+use super::harness::{Continuation, Trio};
 use super::*;
 
 fn value_compare(result: i32, key: &'static str, value: &'static str) -> Compare {
@@ -13,7 +13,7 @@ fn alphabet() -> Vec<Op> {
     let always = |ops| Op::Txn(txn(vec![], ops, vec![]));
     let a_exists = || vec![compare(1, 0, "a", TargetUnion::Version(0))];
     vec![
-        // every put, with each lease or none, and keeping what there is
+        // every put, with each lease or none, and keeping the current value or lease
         Op::Put(put("a", "1")),
         Op::Put(put_leased("a", "2", 1)),
         Op::Put(put_leased("a", "2", 2)),
@@ -45,7 +45,7 @@ fn alphabet() -> Vec<Op> {
             vec![op(delete("a", ALL)), op(put_leased("b", "3", 1))],
             vec![op(put("a", "4")), op(put("b", "4"))],
         )),
-        // the second put keeps what the first or an earlier entry wrote
+        // the second put keeps the write of the first, or of an earlier entry
         always(vec![
             op(delete("b", ALL)),
             op(put("b", "5")),
@@ -99,7 +99,7 @@ fn extend(trio: &Trio, alphabet: &[Op], left: usize, nodes: &mut usize) {
     for op in alphabet {
         let mut next = trio.clone();
         *nodes += 1;
-        if next.feed(op) == Step::Continues {
+        if next.feed(op) == Continuation::Continues {
             extend(&next, alphabet, left - 1, nodes);
         }
     }
