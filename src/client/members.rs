@@ -107,10 +107,29 @@ impl Members {
     /// The TTL in seconds that a lease was granted, as the first endpoint says that answers; none
     /// if there is no such lease.
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
+        let found = self.first(|member| async move { member.look_at_leases(&[lease]).await });
+        Ok(found.await?.into_iter().flatten().next().map(|it| it.ttl))
+    }
+
+    /// An index that no entry exceeds which was committed before the call.
+    pub async fn committed(&self) -> Result<RaftIndex, Failure> {
+        self.first(|member| async move {
+            // A linearizable read, since the member may lag.
+            member.reach().await?;
+            Ok(member.reading().await?.1.first.committed)
+        })
+        .await
+    }
+
+    /// The answer of the first endpoint that gives one.
+    async fn first<'a, T, F: Future<Output = Result<T, Failure>>>(
+        &'a self,
+        ask: impl Fn(&'a Cluster) -> F,
+    ) -> Result<T, Failure> {
         let mut last = Failure::Unknown("no endpoint".to_owned());
         for member in &self.0 {
-            match member.look_at_leases(&[lease]).await {
-                Ok(found) => return Ok(found.into_iter().flatten().next().map(|it| it.ttl)),
+            match ask(member).await {
+                Ok(answer) => return Ok(answer),
                 Err(failure) => {
                     member.leave_endpoint();
                     last = failure;

@@ -1,8 +1,9 @@
-//! The TTLs that the primary really gave its leases. IO, but for [`Doubts`].
+//! The TTLs that the primary really gave its leases. IO.
 //!
 //! A member raises a short TTL to a minimum that follows from its election timeout, of which the
 //! log says nothing. So the primary is asked about one lease, the shortest: its TTL tells that of
-//! all others.
+//! all others. The answer is about the primary's present, where the id may have been granted again,
+//! so it counts only when the log has shown that it was not.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::standby::{Auth, Leases, Standby};
 use super::{End, Replica};
-use crate::client::Members;
+use crate::client::{Failure, Members};
 use crate::etcd::backoff::Backoff;
-use crate::etcd::ids::LeaseId;
+use crate::etcd::ids::{LeaseId, RaftIndex};
 use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN};
+use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, Lease};
 
 /// No member raises a TTL further, in seconds: with the longest election timeout of 50 s.
 pub(super) const RAISED_MAX: i64 = 75;
@@ -34,18 +35,18 @@ pub(super) struct Doubts {
     leases: BTreeSet<(i64, LeaseId)>,
     due: Option<Instant>,
     backoff: Backoff,
+    /// Waits for the log to reach [`Finding::committed`].
+    finding: Option<Finding>,
 }
 
+/// A lease has another TTL in the primary than in the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
-    /// That lease is gone, or another one has its id.
-    Nothing,
-    /// The ledger is right about all.
-    Right,
-    /// No lease has less than this.
-    Least(i64),
-    /// This one has less than the ledger says; nothing is known of the others.
-    Less(i64),
+struct Finding {
+    lease: LeaseId,
+    known: i64,
+    granted: i64,
+    /// The grant that the primary spoke of is not after this entry.
+    committed: RaftIndex,
 }
 
 impl Default for Doubts {
@@ -54,40 +55,66 @@ impl Default for Doubts {
             leases: BTreeSet::new(),
             due: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
+            finding: None,
         }
     }
 }
 
 impl Doubts {
+    /// Leases that were granted.
     pub(super) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
-        let short = leases.into_iter().filter(|(_, ttl)| *ttl < RAISED_MAX);
-        self.leases.extend(short.map(|(id, ttl)| (ttl, id)));
+        for (id, ttl) in leases {
+            self.finding.take_if(|finding| finding.lease == id);
+            self.leases.extend((ttl < RAISED_MAX).then_some((ttl, id)));
+        }
     }
 
-    /// When to ask about one; none if there is none.
+    /// When to ask about one; none if there is none to ask about.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.due.filter(|_| !self.leases.is_empty())
+        self.due
+            .filter(|_| !self.leases.is_empty() && self.finding.is_none())
     }
 
-    /// Takes the answer about the shortest one, by the TTL that it was granted.
-    fn take(&mut self, granted: Option<i64>) -> Told {
-        let Some((known, _)) = self.leases.pop_first() else {
-            return Told::Nothing;
-        };
-        let told = tell(known, granted);
-        if matches!(told, Told::Right | Told::Least(_)) {
+    /// The lease to ask about, with its TTL. `ttl_of` has the ledger's leases as they are now.
+    fn shortest(&mut self, ttl_of: impl Fn(LeaseId) -> Option<i64>) -> Option<(i64, LeaseId)> {
+        while let Some(&(ttl, id)) = self.leases.first() {
+            if ttl_of(id) == Some(ttl) {
+                return Some((ttl, id));
+            }
+            self.leases.pop_first();
+        }
+        None
+    }
+
+    /// The finding, once the log has reached it without another grant of its lease.
+    fn confirmed(&mut self, index: RaftIndex) -> Option<Finding> {
+        let finding = self.finding.take_if(|finding| finding.committed <= index)?;
+        if finding.granted > finding.known {
             self.leases.clear();
         }
-        told
+        Some(finding)
     }
-}
 
-fn tell(known: i64, granted: Option<i64>) -> Told {
-    match granted {
-        Some(granted) if granted == known => Told::Right,
-        Some(granted) if granted < known => Told::Less(granted),
-        Some(granted) if granted <= RAISED_MAX => Told::Least(granted),
-        Some(_) | None => Told::Nothing,
+    /// Asks about a lease, and keeps a TTL that is not the `known` one as the finding.
+    async fn ask(
+        &mut self,
+        primary: &Members,
+        (known, lease): (i64, LeaseId),
+    ) -> Result<(), Failure> {
+        match primary.granted_ttl(lease).await? {
+            Some(granted) if granted == known => self.leases.clear(),
+            Some(granted) if granted <= RAISED_MAX => {
+                self.finding = Some(Finding {
+                    lease,
+                    known,
+                    granted,
+                    committed: primary.committed().await?,
+                });
+            }
+            // It has ended, or was granted again.
+            Some(_) | None => drop(self.leases.remove(&(known, lease))),
+        }
+        Ok(())
     }
 }
 
@@ -111,32 +138,41 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let Some(primary) = primary else {
             return Ok(());
         };
-        let is_due = self.doubts.due.is_none_or(|due| due <= Instant::now());
-        if !is_due || !self.can_correct_ttls() {
+        if !self.can_correct_ttls() {
             return Ok(());
         }
-        let Some((_, lease)) = self.doubts.leases.first().copied() else {
+        let (doubts, state) = (&mut self.doubts, self.pipeline.state_mut());
+        if doubts.finding.is_none()
+            && doubts.due.is_none_or(|due| due <= Instant::now())
+            && let Some(lease) = doubts.shortest(|id| state.lease(id).map(Lease::ttl))
+        {
+            let asked = tokio::time::timeout(PATIENCE, Box::pin(doubts.ask(primary, lease))).await;
+            if matches!(asked, Ok(Ok(()))) {
+                doubts.backoff.reset();
+                doubts.due = Some(Instant::now() + FIRST_WAIT);
+            } else {
+                doubts.due = Some(Instant::now() + doubts.backoff.next_wait());
+            }
+        }
+        let Some(Finding {
+            lease,
+            known,
+            granted,
+            ..
+        }) = doubts.confirmed(state.position().index)
+        else {
             return Ok(());
         };
-        let asked = tokio::time::timeout(PATIENCE, primary.granted_ttl(lease)).await;
-        let Ok(Ok(granted)) = asked else {
-            self.doubts.due = Some(Instant::now() + self.doubts.backoff.next_wait());
-            return Ok(());
-        };
-        self.doubts.backoff.reset();
-        self.doubts.due = Some(Instant::now() + FIRST_WAIT);
-        let state = self.pipeline.state_mut();
-        let ttls = match self.doubts.take(granted) {
-            Told::Nothing | Told::Right => return Ok(()),
-            Told::Least(least) => {
-                tracing::info!(seconds = least, "the primary grants no lease a shorter TTL");
-                state.set_lease_ttl_min(least)
-            }
-            Told::Less(ttl) => {
-                // The members have another election timeout now.
-                state.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
-                state.set_lease_ttl(lease, ttl)
-            }
+        let ttls = if granted > known {
+            tracing::info!(
+                seconds = granted,
+                "the primary grants no lease a shorter TTL"
+            );
+            state.set_lease_ttl_min(granted)
+        } else {
+            // The members have another election timeout now.
+            state.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
+            state.set_lease_ttl(lease, granted)
         };
         if !ttls.is_empty() {
             let update = Update::new(
@@ -154,27 +190,40 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 mod tests {
     use super::*;
 
+    fn doubts(granted: i64) -> Doubts {
+        let mut doubts = Doubts::default();
+        doubts.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
+        doubts.finding = Some(Finding {
+            lease: LeaseId(2),
+            known: 5,
+            granted,
+            committed: RaftIndex(9),
+        });
+        doubts
+    }
+
     #[test]
-    fn the_shortest_lease_tells_of_all() {
-        for (granted, told, left) in [
-            (Some(5), Told::Right, 0),
-            (Some(8), Told::Least(8), 0),
-            (Some(75), Told::Least(75), 0),
-            (Some(3), Told::Less(3), 2),
-            // It was granted anew, with a TTL that no member would raise to.
-            (Some(76), Told::Nothing, 2),
-            (None, Told::Nothing, 2),
-        ] {
-            let mut doubts = Doubts::default();
-            doubts.add(
-                [(1, 60), (2, 5), (3, 6), (4, 75), (5, 3600)].map(|(id, ttl)| (LeaseId(id), ttl)),
-            );
-            assert_eq!(
-                (doubts.take(granted), doubts.leases.len()),
-                (told, left),
-                "{granted:?}"
-            );
+    fn a_raised_ttl_tells_of_all_once_the_log_has_reached_it() {
+        for (granted, left) in [(8, 0), (75, 0), (3, 3)] {
+            let mut doubts = doubts(granted);
+            doubts.add([(LeaseId(4), 3600)]);
+            assert_eq!(doubts.confirmed(RaftIndex(8)), None);
+            let found = doubts.confirmed(RaftIndex(9)).map(|found| found.granted);
+            assert_eq!((found, doubts.leases.len()), (Some(granted), left));
         }
-        assert_eq!(Doubts::default().take(Some(5)), Told::Nothing);
+    }
+
+    #[test]
+    fn a_lease_that_is_granted_again_tells_nothing() {
+        let mut doubts = doubts(8);
+        doubts.add([(LeaseId(2), 8)]);
+        assert_eq!(doubts.confirmed(RaftIndex(9)), None);
+        let ttl_of = |id: LeaseId| {
+            [None, Some(60), Some(8), None]
+                .get(id.0 as usize)
+                .copied()?
+        };
+        assert_eq!(doubts.shortest(ttl_of), Some((8, LeaseId(2))));
+        assert_eq!(doubts.shortest(|_| None), None);
     }
 }

@@ -11,7 +11,8 @@ use etcd_client::{
 };
 
 use crate::harness::{
-    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, wait_same,
+    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, wait_in_sync,
+    wait_same,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -246,6 +247,28 @@ async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
         .await?;
     }
     Ok(())
+}
+
+/// The longer TTL of the second grant is not the primary's minimum.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_that_is_granted_again_raises_no_other_ttl() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
+    pair.syncer.kill()?;
+    grant(&pair.client, 1, 40).await?;
+    put(&pair.client, "first", 1).await?;
+    revoke(&pair.client, 1).await?;
+    for (id, ttl) in [(1, 70), (2, 60)] {
+        grant(&pair.client, id, ttl).await?;
+        put(&pair.client, &format!("k{id}"), id).await?;
+    }
+    let endpoints = pair.primary.client_endpoints().join(",");
+    pair.syncer
+        .add_arg(format!("--primary-endpoints={endpoints}"));
+    pair.syncer.respawn()?;
+    wait_in_sync(&mut pair.syncer, &pair.primary).await?;
+    // The primary is asked about one lease a second.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_same_leases(&pair.primary, &pair.standby).await
 }
 
 /// Grants, revokes and puts under a few ids, again and again.
