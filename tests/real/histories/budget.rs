@@ -9,8 +9,9 @@ pub(crate) struct Budget {
     until: Option<Instant>,
 }
 
-/// Random runs that share the minutes: four kinds for each of four releases, and upgrades.
-const SHARES: u32 = 17;
+/// Random runs that share the minutes: three kinds for each of four releases, three unknown patch
+/// releases, and upgrades.
+const SHARES: u32 = 16;
 
 impl Budget {
     /// `short` seeds from 1 on, unless the environment says otherwise: `ETCD_SYNCER_TEST_SEED` is

@@ -363,7 +363,12 @@ impl Pair {
             let fed = usize::try_from(judge.state().position().index.0)?;
             let at = judge.feed_all(&report.log[fed..])?.unwrap_or(0);
             let is_expected = by_the_clock || why.contains(&format!("resolve entry {at} ("));
-            if !is_expected && snapshots == 0 {
+            if why.contains("is newer than this version") {
+                // 3.5 and the newest release differ under alarms, also in entries without keys.
+                if self.history.version > Version::V3_5 {
+                    found.push(format!("halted for its unknown release: {why}"));
+                }
+            } else if !is_expected && snapshots == 0 {
                 found.push(format!("halted, and not at entry {at}: {why}"));
             }
         } else {

@@ -83,6 +83,10 @@ async fn histories_are_carried() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_of_an_unknown_patch_release_are_carried() -> Result<()> {
     on(&[Version::V3_6], async |version| {
+        // Our 3.4 is far from the last one known, so under a later name it would be no patch of it.
+        if version == Version::V3_4 {
+            return Ok(());
+        }
         Box::pin(pairs(version, Pair::of_unknown_patch)).await
     })
     .await
