@@ -3,8 +3,7 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use itertools::Itertools as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::report;
 use crate::config::{LogFormat, StandbyArgs, StreamArgs};
@@ -13,7 +12,7 @@ use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
-use crate::replay::{self, ReplayFrom, ReplayReport, Tail, TailEntry};
+use crate::replay::{self, ReplayFrom, ReplayReport, Tail};
 use crate::status::Events;
 
 /// Options of `replay`.
@@ -97,7 +96,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
             ..fatal
         })
     })?;
-    report::print(&as_json(&done), args.json, |_, out| print(&done, out))?;
+    // As a `Value`, its fields are printed in alphabetical order.
+    report::print(&json!(done), args.json, |_, out| print(&done, out))?;
     Ok(Exit::Ok)
 }
 
@@ -136,7 +136,7 @@ fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     line("batches", report.batches.to_string())?;
-    line("seconds", format!("{:.3}", report.took.as_secs_f64()))?;
+    line("seconds", format!("{:.3}", report.seconds))?;
     if let Some(why) = &report.stopped_by {
         line("stopped by", why.clone())?;
     }
@@ -161,7 +161,7 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
         "undetermined  {count} in the log of member {member}, {done}:"
     )?;
     for entry in &tail.listed {
-        let keys = entry.keys.iter().join(", ");
+        let keys = entry.keys.join(", ");
         let (index, term, kind) = (entry.index, entry.term, entry.kind);
         writeln!(out, "  index {index} term {term} {kind} {keys}")?;
     }
@@ -170,46 +170,4 @@ fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
         0 => Ok(()),
         more => writeln!(out, "  and {more} more, which `etcd-syncer dump wal` shows"),
     }
-}
-
-fn as_json(report: &ReplayReport) -> Value {
-    let entries = report.tallies.iter();
-    let entries: serde_json::Map<String, Value> = entries
-        .map(|(kind, tally)| ((*kind).to_owned(), json!(tally)))
-        .collect();
-    let tails: Vec<Value> = report.undetermined.iter().map(tail_json).collect();
-    json!({
-        "stream": report.stream,
-        "primary": report.primary.to_string(),
-        "from_index": report.from,
-        "installed_index": report.installed,
-        "to_index": report.to,
-        "to_term": report.term,
-        "revision": report.revision,
-        "entries": entries,
-        "disagreements": report.disagreements,
-        "batches": report.batches,
-        "seconds": report.took.as_secs_f64(),
-        "stopped_by": report.stopped_by,
-        "undetermined": tails,
-    })
-}
-
-fn tail_json(tail: &Tail) -> Value {
-    let listed = |entry: &TailEntry| {
-        let keys: Vec<String> = entry.keys.iter().map(ToString::to_string).collect();
-        json!({
-            "index": entry.index,
-            "term": entry.term,
-            "kind": entry.kind,
-            "keys": keys,
-        })
-    };
-    let entries: Vec<Value> = tail.listed.iter().map(listed).collect();
-    json!({
-        "member": tail.member.to_string(),
-        "applied": tail.is_taken,
-        "count": tail.count,
-        "entries": entries,
-    })
 }

@@ -106,10 +106,7 @@ impl FileFeed {
             && let Some((last, bytes)) = self.open.pop_front()
         {
             let reached = self.durable.wait_for(|durable| *durable >= last);
-            Handle::current()
-                .block_on(reached)
-                .map_err(|_| Gone)
-                .map(drop)?;
+            Handle::current().block_on(reached).map_err(|_| Gone)?;
             self.open_bytes -= bytes;
         }
         Ok(())

@@ -27,11 +27,9 @@ use tokio_util::sync::CancellationToken;
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline;
 use crate::pipeline::Judge;
 use crate::pipeline::resolve::Rules;
-use crate::replica::install::Target;
 use crate::replica::standby::Etcd;
 use crate::replica::{self, Claimable, Replica, Shown, state_file};
 use feed::FileFeed;
@@ -83,21 +81,43 @@ pub async fn run(
     let found = Box::pin(searching).await?.ok_or_else(stopped)?;
     let planned = || ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options);
     let plan = tokio::task::block_in_place(planned)?;
-    let tails = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))
-        .map_err(|error| source::fatal(&error))?;
-    let mut report = ReplayReport::new(found.checkpoint(), &options.replica.stream, tails);
+    let undetermined = tokio::task::block_in_place(|| source.undetermined(&plan.checkpoint))?;
+    let (primary, from) = (found.checkpoint().primary, found.checkpoint().index);
     let shown = Shown::default();
     let taking = found.take(shown.clone(), &stop);
-    let replica = Box::pin(taking).await?.ok_or_else(stopped)?;
-    let replay = Replay {
-        options,
-        rules,
-        stop,
-        shown,
-    };
-    let held = Box::pin(replay.run(source, replica, plan.install, &mut report)).await?;
-    report.finish(&held, started.elapsed());
-    Ok(report)
+    let mut replica = Box::pin(taking).await?.ok_or_else(stopped)?;
+    let installed = plan.install.as_ref().map(|target| target.index);
+    if let Some(target) = plan.install {
+        tracing::info!(index = %target.index, "installing {}", target.path.display());
+        let installing = Box::pin(replica.install(target, rules));
+        let done = stop.run_until_cancelled(installing).await;
+        done.ok_or_else(stopped)?.map_err(|error| {
+            let halt = error.halt();
+            Fatal::new(halt.exit, halt.reason)
+        })?;
+    }
+    replica.until(options.until_revision);
+    let applying = apply_entries(source, &mut replica, rules, options.until_index, &stop);
+    let stopped_by = Box::pin(applying).await?;
+    if let Some(path) = &options.dump_state {
+        state_file::write(path, replica.state())?;
+    }
+    let (at, view) = (replica.checkpoint(), shown.follow.borrow());
+    Ok(ReplayReport {
+        stream: options.replica.stream,
+        primary,
+        from,
+        installed,
+        to: at.index,
+        term: at.term,
+        revision: at.revision,
+        tallies: view.tallies.iter().copied().collect(),
+        batches: view.batches,
+        disagreements: view.disagreements.clone(),
+        undetermined,
+        stopped_by,
+        seconds: started.elapsed().as_secs_f64(),
+    })
 }
 
 fn stopped() -> Fatal {
@@ -105,85 +125,54 @@ fn stopped() -> Fatal {
     Fatal::new(Exit::Failed, message)
 }
 
-struct Replay {
-    options: ReplayOptions,
+/// Applies the entries after the replica's checkpoint. Describes the first entry beyond
+/// `--until-revision`, if there is one.
+async fn apply_entries(
+    source: ReplayFiles,
+    replica: &mut Replica<Etcd>,
     rules: Rules,
-    stop: CancellationToken,
-    shown: Shown,
-}
-
-impl Replay {
-    /// Installs the database, if there is one, and applies the entries after it.
-    async fn run(
-        self,
-        source: ReplayFiles,
-        mut replica: Replica<Etcd>,
-        install: Option<Target>,
-        report: &mut ReplayReport,
-    ) -> Result<Checkpoint, Fatal> {
-        if let Some(target) = install {
-            report.installed = Some(target.index);
-            tracing::info!(index = %target.index, "installing {}", target.path.display());
-            let installing = Box::pin(replica.install(target, self.rules));
-            let installed = self.stop.run_until_cancelled(installing).await;
-            installed.ok_or_else(stopped)?.map_err(|error| {
-                let halt = error.halt();
-                Fatal::new(halt.exit, halt.reason)
-            })?;
+    until: Option<RaftIndex>,
+    stop: &CancellationToken,
+) -> Result<Option<String>, Fatal> {
+    let checkpoint = replica.checkpoint().clone();
+    let (entries_in, entries) = mpsc::unbounded_channel();
+    let (durable_in, durable) = watch::channel(checkpoint.index);
+    let (judge_in, judge) = watch::channel(Ok(Judge::Rules(rules)));
+    let feed = FileFeed::new(entries_in, durable, judge_in, until);
+    let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
+    let input = replica::Input {
+        entries,
+        durable: durable_in,
+        primary: None,
+        judge,
+        hurry: None,
+    };
+    let end = Box::pin(replica.follow(input, stop)).await;
+    let fed = feeding.await;
+    let fed = fed.map_err(|_| Fatal::new(Exit::Failed, "reading ended in a panic"))?;
+    let at = replica.checkpoint();
+    let failed = |exit, reason: &dyn std::fmt::Display| {
+        let (index, revision) = (at.index, at.revision);
+        let place = format!("the standby is at index {index}, revision {revision}");
+        Fatal::new(exit, format!("{reason}; {place}"))
+    };
+    match &end {
+        replica::End::Closed => match fed {
+            Ok(()) => Ok(None),
+            Err(fatal) => Err(failed(fatal.exit, &fatal)),
+        },
+        replica::End::Pipeline(beyond @ pipeline::PipelineError::Beyond { .. }) => {
+            Ok(Some(beyond.to_string()))
         }
-        replica.until(self.options.until_revision);
-        Box::pin(self.entries(source, replica, report)).await
-    }
-
-    /// Applies the entries after the replica's checkpoint.
-    async fn entries(
-        self,
-        source: ReplayFiles,
-        mut replica: Replica<Etcd>,
-        report: &mut ReplayReport,
-    ) -> Result<Checkpoint, Fatal> {
-        let checkpoint = replica.checkpoint().clone();
-        let (entries_in, entries) = mpsc::unbounded_channel();
-        let (durable_in, durable) = watch::channel(checkpoint.index);
-        let (judge_in, judge) = watch::channel(Ok(Judge::Rules(self.rules)));
-        let feed = FileFeed::new(entries_in, durable, judge_in, self.options.until_index);
-        let feeding = tokio::task::spawn_blocking(move || feed.run(&source, &checkpoint));
-        let input = replica::Input {
-            entries,
-            durable: durable_in,
-            primary: None,
-            judge,
-            hurry: None,
-        };
-        let end = Box::pin(replica.follow(input, &self.stop)).await;
-        let fed = feeding.await;
-        let fed = fed.map_err(|_| Fatal::new(Exit::Failed, "reading ended in a panic"))?;
-        report.note(&self.shown.follow.borrow());
-        let at = replica.checkpoint();
-        let failed = |exit, reason: &dyn std::fmt::Display| {
-            let (index, revision) = (at.index, at.revision);
-            let place = format!("the standby is at index {index}, revision {revision}");
-            Fatal::new(exit, format!("{reason}; {place}"))
-        };
-        match &end {
-            replica::End::Closed => fed.map_err(|fatal| failed(fatal.exit, &fatal))?,
-            replica::End::Pipeline(beyond @ pipeline::PipelineError::Beyond { .. }) => {
-                report.stopped_by = Some(beyond.to_string());
-            }
-            replica::End::Stopped
-            | replica::End::StoppedInFlight
-            | replica::End::Pipeline(_)
-            | replica::End::Version(_)
-            | replica::End::Write(_)
-            | replica::End::TooLarge { .. } => {
-                let halt = end.halt();
-                let halt = halt.ok_or_else(|| failed(Exit::Failed, &stopped()))?;
-                return Err(failed(halt.exit, &halt.reason));
-            }
+        replica::End::Stopped
+        | replica::End::StoppedInFlight
+        | replica::End::Pipeline(_)
+        | replica::End::Version(_)
+        | replica::End::Write(_)
+        | replica::End::TooLarge { .. } => {
+            let halt = end.halt();
+            let halt = halt.ok_or_else(|| failed(Exit::Failed, &stopped()))?;
+            Err(failed(halt.exit, &halt.reason))
         }
-        if let Some(path) = &self.options.dump_state {
-            state_file::write(path, replica.state())?;
-        }
-        Ok(at.clone())
     }
 }

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use super::ReplayOptions;
-use super::source::{ReplayFiles, fatal, unreadable};
+use super::source::{ReplayFiles, unreadable};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
-use crate::replay::offline::{self, MemberDir};
+use crate::replay::offline::{MemberDir, RecoveryError};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile};
 
@@ -57,16 +57,14 @@ impl ReplayPlan {
             };
             let reaches = source.reaches(&settled)?;
             if reaches && !is_between {
-                drop(source.entries(held)?);
-                return Ok(Self::without(held));
+                return Self::continuing(source, held);
             }
         }
         let Some(database) = usable else {
             if is_between {
                 return Err(between(held));
             }
-            drop(source.entries(held)?);
-            return Ok(Self::without(held));
+            return Self::continuing(source, held);
         };
         Self::installing(source, &database, held)
     }
@@ -96,11 +94,12 @@ impl ReplayPlan {
         })
     }
 
-    fn without(held: &Checkpoint) -> Self {
-        Self {
+    fn continuing(source: &ReplayFiles, held: &Checkpoint) -> Result<Self, Fatal> {
+        drop(source.entries(held)?);
+        Ok(Self {
             install: None,
             checkpoint: held.clone(),
-        }
+        })
     }
 }
 
@@ -119,7 +118,7 @@ fn between(held: &Checkpoint) -> Fatal {
     let message = format!(
         "{}; it takes one of entry {index} or later, and none beyond --until-index and \
          --until-revision, if those are given",
-        offline::RecoveryError::Installing
+        RecoveryError::Installing
     );
     Fatal::new(Exit::CannotResume, message)
 }
@@ -207,11 +206,9 @@ impl ReplayFiles {
         };
         match recovery.after(held) {
             Ok(_) => Ok(true),
-            Err(offline::RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
-            Err(
-                offline::RecoveryError::NotHeld { .. } | offline::RecoveryError::Restored { .. },
-            ) => Ok(false),
-            Err(error) => Err(fatal(&error)),
+            Err(RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
+            Err(RecoveryError::NotHeld { .. } | RecoveryError::Restored { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -224,9 +221,8 @@ impl ReplayFiles {
         let index = contents.raft.index;
         let (voters, learners) = self.members_at(database, index)?;
         // It may have gone away meanwhile, or be in use.
-        DbFile::open(path).map_err(|error| fatal(&error.into()))?;
-        let dirs = self.recovery.iter().flat_map(offline::Recovery::dirs);
-        let mut dirs = dir.iter().copied().chain(dirs);
+        DbFile::open(path).map_err(RecoveryError::from)?;
+        let mut dirs = dir.iter().copied().chain(self.dirs());
         let term = contents.raft.term;
         let term = term.or_else(|| dirs.find_map(|dir| dir.wal().term_of(index)));
         let term = term.ok_or_else(|| {
@@ -252,13 +248,11 @@ impl ReplayFiles {
         database: &Installable<'_>,
         index: RaftIndex,
     ) -> Result<(Vec<MemberId>, Vec<MemberId>), Fatal> {
-        let dirs = self.recovery.iter().flat_map(offline::Recovery::dirs);
-        for dir in database.dir.into_iter().chain(dirs) {
+        for dir in database.dir.into_iter().chain(self.dirs()) {
             if dir.commit() < index {
                 continue;
             }
-            let membership = dir.membership_at(index).map_err(|error| fatal(&error))?;
-            if let Some(membership) = membership {
+            if let Some(membership) = dir.membership_at(index)? {
                 let state = membership.conf_state();
                 let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
                 return Ok((ids(state.get_voters()), ids(state.get_learners())));

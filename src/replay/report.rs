@@ -1,31 +1,37 @@
 //! The report of a replay. Pure.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
+use serde::Serialize;
+
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term, as_text};
 use crate::etcd::pb::etcdpb::{RequestOp, TxnRequest, request_op::Request};
 use crate::etcd::range::KeyRange;
-use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::Tally;
 use crate::pipeline::entry::{self, Committed, Op};
-use crate::replica;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct ReplayReport {
     pub stream: String,
+    #[serde(serialize_with = "as_text")]
     pub primary: ClusterId,
     /// Where the standby was before; 0 for an empty one.
+    #[serde(rename = "from_index")]
     pub from: RaftIndex,
     /// The index of the database that was installed first.
+    #[serde(rename = "installed_index")]
     pub installed: Option<RaftIndex>,
     /// Where the standby is.
+    #[serde(rename = "to_index")]
     pub to: RaftIndex,
     /// Term of the entry there.
+    #[serde(rename = "to_term")]
     pub term: Term,
     /// The primary's revision there.
     pub revision: Revision,
     /// Entries by kind.
-    pub tallies: Vec<(&'static str, Tally)>,
+    #[serde(rename = "entries")]
+    pub tallies: BTreeMap<&'static str, Tally>,
     pub batches: u64,
     /// Entries on which members of the primary may have disagreed.
     pub disagreements: Vec<RaftIndex>,
@@ -33,64 +39,34 @@ pub struct ReplayReport {
     pub undetermined: Vec<Tail>,
     /// Describes the first entry beyond `--until-revision`.
     pub stopped_by: Option<String>,
-    pub took: Duration,
+    pub seconds: f64,
 }
 
 /// The end of one member's log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Tail {
+    #[serde(serialize_with = "as_text")]
     pub member: MemberId,
     /// True if it was applied on request.
+    #[serde(rename = "applied")]
     pub is_taken: bool,
     pub count: u64,
     /// At most `LISTED_MAX` entries.
+    #[serde(rename = "entries")]
     pub listed: Vec<TailEntry>,
 }
 
 /// An entry without its values.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct TailEntry {
     pub index: RaftIndex,
     pub term: Term,
     pub kind: &'static str,
     /// The keys that it may change.
-    pub keys: Vec<KeyRange>,
+    pub keys: Vec<String>,
 }
 
 const LISTED_MAX: usize = 1_000;
-
-impl ReplayReport {
-    pub(super) fn new(held: &Checkpoint, stream: &str, undetermined: Vec<Tail>) -> Self {
-        Self {
-            stream: stream.to_owned(),
-            primary: held.primary,
-            from: held.index,
-            installed: None,
-            to: held.index,
-            term: held.term,
-            revision: held.revision,
-            tallies: Vec::new(),
-            batches: 0,
-            disagreements: Vec::new(),
-            undetermined,
-            stopped_by: None,
-            took: Duration::ZERO,
-        }
-    }
-
-    pub(super) fn note(&mut self, view: &replica::ReplicaView) {
-        self.tallies.clone_from(&view.tallies);
-        self.batches = view.batches;
-        self.disagreements.clone_from(&view.disagreements);
-    }
-
-    pub(super) fn finish(&mut self, held: &Checkpoint, took: Duration) {
-        self.to = held.index;
-        self.term = held.term;
-        self.revision = held.revision;
-        self.took = took;
-    }
-}
 
 impl Tail {
     pub(super) fn new(member: MemberId, is_taken: bool) -> Self {
@@ -102,16 +78,16 @@ impl Tail {
         }
     }
 
-    pub(super) fn push(&mut self, entry: impl FnOnce() -> TailEntry) {
+    pub(super) fn push(&mut self, entry: &Committed) {
         self.count += 1;
         if self.listed.len() < LISTED_MAX {
-            self.listed.push(entry());
+            self.listed.push(TailEntry::of(entry));
         }
     }
 }
 
 impl TailEntry {
-    pub(super) fn of(committed: &Committed) -> Self {
+    fn of(committed: &Committed) -> Self {
         let decoded = entry::decode(committed);
         let (kind, keys) = match &decoded {
             Ok(entry) => (entry.op.kind(), keys(&entry.op)),
@@ -121,7 +97,7 @@ impl TailEntry {
             index: committed.index,
             term: committed.term,
             kind,
-            keys,
+            keys: keys.iter().map(ToString::to_string).collect(),
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use super::report::{Tail, TailEntry};
+use super::report::Tail;
 use super::{ReplayFrom, ReplayOptions};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::CommittedEntry;
-use crate::replay::offline::{self, MemberDir, Recovery, Undetermined};
+use crate::replay::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
 use crate::snapshot::{self, Contents, DbFile};
 
 /// Files of one primary.
@@ -45,8 +45,15 @@ impl ReplayFiles {
             taken: None,
         };
         if !dirs.is_empty() {
-            let recovery = recovery(dirs, &mut source, options.include_undetermined);
-            source.recovery = Some(recovery.map_err(|error| fatal(&error))?);
+            let dirs = dirs.iter().map(|path| MemberDir::open(path));
+            let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
+            recovery.check_members()?;
+            source.tails = recovery.undetermined();
+            if options.include_undetermined && !source.tails.is_empty() {
+                recovery = recovery.with_undetermined()?;
+                source.taken = Some(recovery.source_member());
+            }
+            source.recovery = Some(recovery);
             source.check_origin()?;
         }
         Ok(source)
@@ -77,14 +84,14 @@ impl ReplayFiles {
         let after = self.recovery.as_ref().map(|files| files.after(checkpoint));
         let entries = match after.transpose() {
             Ok(entries) => entries,
-            Err(offline::RecoveryError::NothingNew { checkpoint, bound }) => {
+            Err(RecoveryError::NothingNew { checkpoint, bound }) => {
                 tracing::info!(%checkpoint, %bound, "the standby holds more than these files");
                 None
             }
-            Err(error) => return Err(fatal(&error)),
+            Err(error) => return Err(error.into()),
         };
         let entries = entries.into_iter().flatten();
-        Ok(entries.map(|entry| entry.map_err(|error| fatal(&error))))
+        Ok(entries.map(|entry| entry.map_err(Fatal::from)))
     }
 
     /// The release that applied an entry, if it was given or captured.
@@ -97,40 +104,18 @@ impl ReplayFiles {
     pub(super) fn last_release(&self) -> Option<Version> {
         self.release_of(RaftIndex(u64::MAX))
     }
-}
 
-/// Fails unless each folder is the data directory of a stopped member.
-pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
-    let opened = dirs
-        .iter()
-        .try_for_each(|dir| MemberDir::open(dir).map(drop));
-    opened.map_err(|error| fatal(&error))
-}
-
-fn recovery(
-    dirs: &[PathBuf],
-    source: &mut ReplayFiles,
-    include_undetermined: bool,
-) -> Result<Recovery, offline::RecoveryError> {
-    let dirs = dirs.iter().map(|path| MemberDir::open(path));
-    let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;
-    recovery.check_members()?;
-    source.tails = recovery.undetermined();
-    if include_undetermined && !source.tails.is_empty() {
-        recovery = recovery.with_undetermined()?;
-        source.taken = Some(recovery.source_member());
+    /// The data directories and captured logs.
+    pub(super) fn dirs(&self) -> &[MemberDir] {
+        self.recovery.as_ref().map_or(&[], Recovery::dirs)
     }
-    Ok(recovery)
-}
 
-impl ReplayFiles {
     /// The release that all members had at least, as far as a database tells.
     pub(super) fn cluster_version(&self) -> Result<Option<String>, Fatal> {
         if let Some(saved) = &self.saved {
             return Ok(saved.contents.cluster.version.clone());
         }
-        let dirs = self.recovery.iter().flat_map(Recovery::dirs);
-        let newest = dirs.filter_map(MemberDir::database);
+        let newest = self.dirs().iter().filter_map(MemberDir::database);
         let newest = newest.max_by_key(|database| database.position.index);
         let Some(database) = newest else {
             return Ok(None);
@@ -165,15 +150,12 @@ impl ReplayFiles {
     }
 
     /// The undetermined entries beyond the standby's checkpoint.
-    pub(super) fn undetermined(
-        &self,
-        held: &Checkpoint,
-    ) -> Result<Vec<Tail>, offline::RecoveryError> {
+    pub(super) fn undetermined(&self, held: &Checkpoint) -> Result<Vec<Tail>, RecoveryError> {
+        let Some(recovery) = &self.recovery else {
+            return Ok(Vec::new());
+        };
         let mut tails = Vec::new();
         for tail in &self.tails {
-            let Some(recovery) = &self.recovery else {
-                continue;
-            };
             let first = tail.first.max(held.index.next());
             if tail.last < first {
                 continue;
@@ -183,7 +165,7 @@ impl ReplayFiles {
                 let entry = entry?;
                 // An entry of an earlier term cannot follow the checkpoint.
                 if entry.term >= held.term {
-                    shown.push(|| TailEntry::of(&entry));
+                    shown.push(&entry);
                 }
             }
             if shown.count > 0 {
@@ -196,7 +178,7 @@ impl ReplayFiles {
 
 impl Saved {
     fn read(path: &Path) -> Result<Self, Fatal> {
-        let file = DbFile::open(path).map_err(|error| fatal(&error.into()))?;
+        let file = DbFile::open(path).map_err(RecoveryError::from)?;
         // Check the structure first: its error for a truncated file is more useful.
         let contents = snapshot::read(&file).map_err(|error| unreadable(path, &error))?;
         snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;
@@ -212,35 +194,44 @@ impl Saved {
     }
 }
 
+/// Fails unless each folder is the data directory of a stopped member.
+pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
+    for dir in dirs {
+        MemberDir::open(dir)?;
+    }
+    Ok(())
+}
+
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
     let text = format!("{}: {}", path.display(), with_causes(error));
     Fatal::new(Exit::Failed, text)
 }
 
-pub(super) fn fatal(error: &offline::RecoveryError) -> Fatal {
-    use offline::RecoveryError as E;
-    let exit = match error {
-        E::NoDirectory => Exit::Usage,
-        E::OtherCluster { .. } => Exit::ClusterMismatch,
-        E::HistoryConflict { .. }
-        | E::Installing
-        | E::Restored { .. }
-        | E::NothingNew { .. }
-        | E::NotHeld { .. } => Exit::CannotResume,
-        E::DatabaseFile(error) => return Fatal::new(Exit::DataDir, with_causes(error)),
-        E::Io { .. }
-        | E::Wal { .. }
-        | E::Suspect { .. }
-        | E::Database { .. }
-        | E::LogTooShort { .. }
-        | E::CommitBeyondLog { .. }
-        | E::DatabaseTooOld { .. }
-        | E::SameMember { .. }
-        | E::Contradiction { .. }
-        | E::NotAMember { .. }
-        | E::NoMembers { .. }
-        | E::Membership(_)
-        | E::Entry(_) => Exit::Failed,
-    };
-    Fatal::new(exit, error)
+impl From<RecoveryError> for Fatal {
+    fn from(error: RecoveryError) -> Self {
+        use RecoveryError as E;
+        let exit = match &error {
+            E::NoDirectory => Exit::Usage,
+            E::OtherCluster { .. } => Exit::ClusterMismatch,
+            E::HistoryConflict { .. }
+            | E::Installing
+            | E::Restored { .. }
+            | E::NothingNew { .. }
+            | E::NotHeld { .. } => Exit::CannotResume,
+            E::DatabaseFile(error) => return Self::new(Exit::DataDir, with_causes(error)),
+            E::Io { .. }
+            | E::Wal { .. }
+            | E::Suspect { .. }
+            | E::Database { .. }
+            | E::LogTooShort { .. }
+            | E::CommitBeyondLog { .. }
+            | E::DatabaseTooOld { .. }
+            | E::SameMember { .. }
+            | E::Contradiction { .. }
+            | E::NotAMember { .. }
+            | E::NoMembers { .. }
+            | E::Membership(_) => Exit::Failed,
+        };
+        Self::new(exit, error)
+    }
 }

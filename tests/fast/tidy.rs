@@ -107,7 +107,6 @@ const PURE: &[&str] = &[
     "replay/offline/committed",
     "replay/offline/effects",
     "replay/offline/election",
-    "replay/offline/entries",
     "replay/offline/recovery",
     "replay/offline/snap",
     "replay/offline/store",

@@ -3,7 +3,6 @@
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::wal;
 use crate::learner::MembershipError;
-use crate::pipeline::entry;
 use crate::snapshot::{self, FileError};
 
 #[derive(Debug, thiserror::Error)]
@@ -140,6 +139,4 @@ pub enum RecoveryError {
     NoMembers { dir: String, index: RaftIndex },
     #[error(transparent)]
     Membership(#[from] MembershipError),
-    #[error(transparent)]
-    Entry(#[from] entry::EntryError),
 }

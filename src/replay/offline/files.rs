@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::error::RecoveryError;
-use super::snap::{SnapError, SnapFile, SnapName};
+use super::snap::{SnapFile, SnapName};
 use crate::etcd::ids::RaftIndex;
 use crate::snapshot::{self, DbFile, Raft};
 
@@ -48,20 +48,17 @@ impl SnapFolder {
         self.names.iter().copied()
     }
 
-    pub(super) fn read(
-        &self,
-        name: SnapName,
-    ) -> Result<Result<SnapFile, SnapError>, RecoveryError> {
+    /// None if the file is too long or malformed.
+    pub(super) fn read(&self, name: SnapName) -> Result<Option<SnapFile>, RecoveryError> {
         let path = self.path.join(name.to_string());
         let file = File::open(&path).map_err(|error| io("open", &path, error))?;
         let mut bytes = Vec::new();
         let read = file.take(SNAP_BYTES_MAX + 1).read_to_end(&mut bytes);
         read.map_err(|error| io("read", &path, error))?;
         if bytes.len() as u64 > SNAP_BYTES_MAX {
-            let reason = format!("it is longer than {SNAP_BYTES_MAX} bytes");
-            return Ok(Err(SnapError::Tree(reason)));
+            return Ok(None);
         }
-        Ok(SnapFile::decode(name, Bytes::from(bytes)))
+        Ok(SnapFile::decode(name, Bytes::from(bytes)).ok())
     }
 
     /// None if there is no database: the log alone may be enough.

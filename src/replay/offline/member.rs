@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::committed::CONF_CHANGE;
+use super::committed::{CONF_CHANGE, committed};
 use super::error::RecoveryError;
 use super::files::{MemberDatabase, SnapFolder};
 use super::snap::SnapName;
@@ -10,6 +10,7 @@ use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb;
 use crate::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
 use crate::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
+use crate::pipeline::entry::Committed;
 
 #[derive(Debug)]
 pub struct MemberDir {
@@ -154,7 +155,7 @@ impl MemberDir {
                 continue;
             }
             // etcd skips unreadable snapshots too.
-            if let Ok(snap) = self.snaps.read(name)? {
+            if let Some(snap) = self.snaps.read(name)? {
                 return Ok(Some((at, snap.membership())));
             }
         }
@@ -179,10 +180,9 @@ impl MemberDir {
         mut visit: impl FnMut(RaftIndex, &raftpb::ConfChange) -> Result<(), MembershipError>,
     ) -> Result<(), RecoveryError> {
         for entry in self.entries(first, last)? {
-            let entry = entry.map_err(|source| self.wal_error(source))?;
-            if entry.r#type == CONF_CHANGE {
-                let index = RaftIndex(entry.index);
-                visit(index, &conf_change(index, entry.data)?)?;
+            let entry = entry?;
+            if entry.kind == CONF_CHANGE {
+                visit(entry.index, &conf_change(entry.index, entry.data)?)?;
             }
         }
         Ok(())
@@ -192,9 +192,10 @@ impl MemberDir {
         &self,
         first: RaftIndex,
         last: RaftIndex,
-    ) -> Result<wal::WalEntries<'_, Directory>, RecoveryError> {
-        let entries = self.wal.entries(first, last);
-        entries.map_err(|source| self.wal_error(source))
+    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
+        let failed = |source| self.wal_error(source);
+        let entries = self.wal.entries(first, last).map_err(failed)?;
+        Ok(entries.map(move |entry| entry.map(committed).map_err(failed)))
     }
 
     pub(super) fn wal_error(&self, source: wal::WalError) -> RecoveryError {

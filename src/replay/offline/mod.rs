@@ -23,7 +23,6 @@
 mod committed;
 mod effects;
 mod election;
-mod entries;
 mod error;
 mod files;
 mod member;
@@ -37,7 +36,6 @@ mod tests;
 pub use committed::{committed, with_members};
 pub use effects::{Compared, Effects};
 pub use election::{Candidate, Election, decide};
-pub use entries::CommittedEntries;
 pub use error::RecoveryError;
 pub use files::MemberDatabase;
 pub use member::{MemberDir, restored_at};

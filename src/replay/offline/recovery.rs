@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::committed::committed;
+use itertools::Itertools as _;
+
+use super::committed::with_members;
 use super::election::{Candidate, Election, decide};
-use super::entries::{CommittedEntries, LogSpan};
 use super::error::RecoveryError;
 use super::files::MemberDatabase;
 use super::member::{MemberDir, restored_at};
@@ -14,18 +15,14 @@ use crate::etcd::pb::raftpb;
 use crate::etcd::version::Version;
 use crate::learner::{Membership, conf_state_to_raft};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
 
 /// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitEvidence {
     /// A member's commit index. Later entries are undetermined, as too few voters are here.
-    Known {
-        /// The voters as of the last entry known to be committed.
-        voters: BTreeSet<MemberId>,
-        /// Those of them whose directories are here.
-        present: BTreeSet<MemberId>,
-    },
+    Known,
     /// A majority of the voters is here, and this is the best of their logs.
     Elected { member: MemberId },
 }
@@ -36,6 +33,13 @@ pub struct Undetermined {
     pub member: MemberId,
     pub first: RaftIndex,
     pub last: RaftIndex,
+}
+
+/// Entries to read from one directory.
+struct LogSpan<'a> {
+    dir: &'a MemberDir,
+    first: RaftIndex,
+    last: RaftIndex,
 }
 
 /// The surviving data directories of a primary.
@@ -64,27 +68,17 @@ impl Recovery {
                 dir: dir.name(),
                 index: known,
             })?;
-        let voters = voters(&members);
         let candidates = dirs.iter().map(|dir| candidate(dir, known, &members));
         let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
-        let Election { winner, bound } = decide(known, &voters, &candidates);
-        let source = winner.unwrap_or(reference);
+        let Election { winner, bound } = decide(known, &voters(&members), &candidates);
+        let elected = winner.and_then(|winner| candidates.get(winner));
         let recovery = Self {
-            basis: match candidates.get(source) {
-                Some(elected) if winner.is_some() => CommitEvidence::Elected {
-                    member: elected.member,
-                },
-                _ => CommitEvidence::Known {
-                    present: candidates
-                        .iter()
-                        .map(|candidate| candidate.member)
-                        .filter(|member| voters.contains(member))
-                        .collect(),
-                    voters,
-                },
+            basis: match elected {
+                Some(&Candidate { member, .. }) => CommitEvidence::Elected { member },
+                None => CommitEvidence::Known,
             },
             dirs,
-            source,
+            source: winner.unwrap_or(reference),
             known,
             bound,
         };
@@ -158,7 +152,7 @@ impl Recovery {
 
     /// Treats the undetermined entries of the best available log as committed.
     pub fn with_undetermined(mut self) -> Result<Self, RecoveryError> {
-        if matches!(self.basis, CommitEvidence::Known { .. }) {
+        if self.basis == CommitEvidence::Known {
             let dirs = self.dirs.iter().enumerate();
             let best = dirs.max_by_key(|(_, dir)| dir.last());
             self.source = best.map_or(self.source, |(at, _)| at);
@@ -176,8 +170,7 @@ impl Recovery {
         let mut dirs = self.dirs.iter();
         let dir = dirs.find(|dir| dir.member() == tail.member);
         let dir = dir.ok_or(RecoveryError::NoDirectory)?;
-        let entries = dir.entries(tail.first, tail.last)?;
-        Ok(entries.map(|entry| entry.map(committed).map_err(|error| dir.wal_error(error))))
+        dir.entries(tail.first, tail.last)
     }
 
     /// The newest database of no later than `until`, with the directory that it is in.
@@ -231,8 +224,13 @@ impl Recovery {
         log.wal().release_of(index)
     }
 
-    /// The entries that count after a checkpoint, in order.
-    pub fn after(&self, checkpoint: &Checkpoint) -> Result<CommittedEntries<'_>, RecoveryError> {
+    /// The entries that count after a checkpoint, in order and without a gap. They end with the
+    /// first error.
+    pub fn after(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> Result<impl Iterator<Item = Result<CommittedEntry, RecoveryError>> + use<'_>, RecoveryError>
+    {
         let dir = self.source();
         let (index, ours) = (checkpoint.index, checkpoint.term);
         if checkpoint.primary != self.cluster() {
@@ -272,23 +270,25 @@ impl Recovery {
                 });
             }
         }
-        let pieces = self.pieces(index.next())?;
-        let membership = self.membership_behind(checkpoint)?;
-        Ok(CommittedEntries::new(&self.dirs, pieces, membership))
+        let spans = self.spans(index.next())?.into_iter();
+        let mut membership = self.membership_behind(checkpoint)?;
+        Ok(spans
+            .map(|span| span.dir.entries(span.first, span.last))
+            .flatten_ok()
+            .map(move |entry| Ok(with_members(&mut membership, entry??)?))
+            .take_while_inclusive(Result::is_ok))
     }
 
     /// Assigns entries to directories. Entries before the start of the chosen log come from any log
     /// that holds them as committed.
-    fn pieces(&self, first: RaftIndex) -> Result<Vec<LogSpan>, RecoveryError> {
-        let mut pieces = Vec::new();
+    fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, RecoveryError> {
+        let mut spans = Vec::new();
         let mut next = first;
         let begins = self.source().wal().first();
         while next < begins && next <= self.bound {
-            let holders = self.dirs.iter().enumerate();
-            let holders = holders.filter(|(_, dir)| dir.wal().first() <= next);
-            let farthest = holders.max_by_key(|(_, dir)| dir.commit());
-            let held = farthest.filter(|(_, dir)| dir.commit() >= next);
-            let Some((dir, holder)) = held else {
+            let holders = self.dirs.iter().filter(|dir| dir.wal().first() <= next);
+            let farthest = holders.max_by_key(|dir| dir.commit());
+            let Some(dir) = farthest.filter(|dir| dir.commit() >= next) else {
                 let firsts = self.dirs.iter().map(|dir| dir.wal().first());
                 let first = firsts.filter(|first| *first > next).min();
                 let first = first.unwrap_or(begins);
@@ -297,8 +297,8 @@ impl Recovery {
                     first,
                 });
             };
-            let last = holder.commit().min(RaftIndex(begins.0 - 1));
-            pieces.push(LogSpan {
+            let last = dir.commit().min(RaftIndex(begins.0 - 1));
+            spans.push(LogSpan {
                 dir,
                 first: next,
                 last,
@@ -306,13 +306,13 @@ impl Recovery {
             next = last.next();
         }
         if next <= self.bound {
-            pieces.push(LogSpan {
-                dir: self.source,
+            spans.push(LogSpan {
+                dir: self.source(),
                 first: next,
                 last: self.bound,
             });
         }
-        Ok(pieces)
+        Ok(spans)
     }
 
     /// The members at a checkpoint: with URLs from a directory if possible, else only their ids

@@ -59,7 +59,7 @@ async fn all_killed(version: Version) -> Result<()> {
 
 /// One of three decides nothing beyond what it knows, and hides nothing.
 fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
-    ensure!(matches!(found.basis(), CommitEvidence::Known { .. }));
+    ensure!(matches!(found.basis(), CommitEvidence::Known));
     let dir = &found.dirs()[0];
     ensure!(found.bound() == dir.commit() && found.bound() <= everything.bound());
     let open = dir.commit().distance_to(dir.last().1);
