@@ -8,22 +8,20 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
-use super::files::Material;
 use super::link::MinVersion;
 use super::provider;
 use super::verifier::Verifier;
 
 pub(super) fn client(
     oldest: MinVersion,
-    material: &Material,
-    verifier: Arc<Verifier>,
+    verifier: &Arc<Verifier>,
     protocol: Option<&[u8]>,
 ) -> Result<ClientConfig, rustls::Error> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions(oldest))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut config = match &material.own {
+        .with_custom_certificate_verifier(verifier.clone());
+    let mut config = match &verifier.material.own {
         Some(own) => {
             let own = SingleCertAndKey::from(Arc::clone(&own.key));
             config.with_client_cert_resolver(Arc::new(own))
@@ -37,14 +35,13 @@ pub(super) fn client(
 
 pub(super) fn server(
     oldest: MinVersion,
-    material: &Material,
-    verifier: Arc<Verifier>,
+    verifier: &Arc<Verifier>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let own = material.own.as_ref();
+    let own = verifier.material.own.as_ref();
     let own = own.ok_or(rustls::Error::NoCertificatesPresented)?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(versions(oldest))?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(verifier.clone())
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

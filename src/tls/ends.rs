@@ -171,8 +171,7 @@ impl Ends {
         settings: &TlsSettings,
         material: &Arc<Material>,
     ) -> Option<ConnectionError> {
-        let verifier = Arc::new(Verifier::new(Arc::clone(material)));
-        let config = client(settings.min_version, material, verifier, None).ok()?;
+        let config = client(settings.min_version, &Verifier::new(material), None).ok()?;
         let tcp = TcpStream::connect(self.remote?).await.ok()?;
         let connector = TlsConnector::from(Arc::new(config));
         let mut stream = connector.connect(self.host.clone()?, tcp).await.ok()?;

@@ -26,13 +26,8 @@ impl Tls {
         let host = self.settings.server_name.as_deref().unwrap_or(host);
         let host = ServerName::try_from(host.to_owned())
             .map_err(|_| ConnectionError::NoHost(host.to_owned()))?;
-        let verifier = Arc::new(Verifier::new(Arc::clone(&material)));
-        let config = client(
-            self.settings.min_version,
-            &material,
-            Arc::clone(&verifier),
-            protocol,
-        );
+        let verifier = Verifier::new(&material);
+        let config = client(self.settings.min_version, &verifier, protocol);
         let ours = Some((Arc::clone(&self.settings), material));
         let ends = Ends::new(who, ours, Some(host.clone()), &tcp);
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;
@@ -51,8 +46,8 @@ impl Tls {
         who: &str,
     ) -> Result<TlsStream<TcpStream>, ConnectionError> {
         let material = self.current().await;
-        let verifier = Arc::new(Verifier::new(Arc::clone(&material)));
-        let config = server(self.settings.min_version, &material, Arc::clone(&verifier));
+        let verifier = Verifier::new(&material);
+        let config = server(self.settings.min_version, &verifier);
         let ours = Some((Arc::clone(&self.settings), material));
         let ends = Ends::new(who, ours, None, &tcp);
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;

@@ -9,7 +9,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::config::client;
-use super::files::Material;
 use super::link::MinVersion;
 use super::verifier::Verifier;
 
@@ -42,9 +41,8 @@ async fn ask(server: SocketAddr, question: &[u8]) -> Option<u8> {
 }
 
 fn greeting(server: SocketAddr) -> Option<Vec<u8>> {
-    let anybody = Arc::new(Material::default());
-    let verifier = Arc::new(Verifier::new(Arc::clone(&anybody)));
-    let config = client(MinVersion::Tls12, &anybody, verifier, None).ok()?;
+    let trusting = Verifier::new(&Arc::default());
+    let config = client(MinVersion::Tls12, &trusting, None).ok()?;
     let host = ServerName::from(server.ip());
     let mut connection = ClientConnection::new(Arc::new(config), host).ok()?;
     let mut greeting = Vec::new();

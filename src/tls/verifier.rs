@@ -19,15 +19,15 @@ use super::x509::signature::{schemes, verify_handshake};
 /// Verifies the other end of one connection.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    material: Arc<Material>,
+    pub(super) material: Arc<Material>,
     found: Mutex<Option<Fault>>,
 }
 
 impl Verifier {
     /// Accepts every certificate if `material` has no CAs.
-    pub(super) fn new(material: Arc<Material>) -> Self {
-        let found = Mutex::default();
-        Self { material, found }
+    pub(super) fn new(material: &Arc<Material>) -> Arc<Self> {
+        let (material, found) = (Arc::clone(material), Mutex::default());
+        Arc::new(Self { material, found })
     }
 
     pub(super) fn found(&self) -> Option<Fault> {
