@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::client::Role;
 use crate::config::Client;
-use crate::etcd::ids::MemberId;
+use crate::etcd::ids::{MemberId, as_text};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 use crate::tls::Target;
@@ -25,15 +25,13 @@ pub struct Detaching {
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Leftover {
-    /// In hexadecimal.
-    pub member: String,
+    #[serde(serialize_with = "as_text")]
+    pub member: MemberId,
     pub peer_urls: Vec<String>,
     /// Whether it was named, by its id or its URL, and not only found.
     pub is_certain: bool,
     /// Whether something still listens at one of its URLs.
     pub is_alive: bool,
-    #[serde(skip)]
-    id: MemberId,
 }
 
 impl Detaching {
@@ -51,11 +49,10 @@ impl Detaching {
             is_alive = is_alive || listens(url).await;
         }
         Ok(Some(Leftover {
-            member: member.id.to_string(),
+            member: member.id,
             peer_urls: member.peer_urls.clone(),
             is_certain,
             is_alive,
-            id: member.id,
         }))
     }
 
@@ -67,9 +64,9 @@ impl Detaching {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
         // It may have been promoted since.
-        let still = choose(&members, Some(found.id), None);
+        let still = choose(&members, Some(found.member), None);
         still.map_err(|why| Fatal::new(Exit::Usage, why))?;
-        cluster.remove_member(found.id).await
+        cluster.remove_member(found.member).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! The peer port before there is a learner: whether members reach it. IO.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::judge;
 use super::primary::{PATIENCE, SurveyedPrimary, Voter};
-use super::report::Checklist;
+use super::report::{Check, Checklist};
 use crate::config::Peers;
 use crate::etcd::ids::MemberId;
 use crate::etcd::plural::counted;
@@ -83,13 +84,12 @@ pub(super) async fn check(
     peers: &Peers,
     primary: &SurveyedPrimary,
     report: &mut Checklist<'_>,
-) -> Option<Door> {
-    check_url(peers, primary, report).await?;
+) -> Result<Option<Door>, Check> {
+    check_url(peers, primary).await?;
     if let Some(tls) = &peers.tls
         && let Some(fault) = tls.check_ours(None).await
     {
-        report.error("certificate", fault, None);
-        return None;
+        return Err(Check::error("certificate", fault, None));
     }
     let knock = Knock {
         tls: peers.tls.as_ref(),
@@ -103,46 +103,38 @@ pub(super) async fn check(
         Err(_) if knock.is_waiting().await => {
             let found = format!("`etcd-syncer run` waits at {} to be added", knock.url);
             report.ok("peer port", found);
-            return None;
+            return Ok(None);
         }
         Err(error) => {
             let found = format!("--listen-peer-url {address}: {error}");
             let remedy = "free the address, or name another one";
-            report.error("peer port", found, Some(remedy.to_owned()));
-            return None;
+            return Err(Check::error("peer port", found, Some(remedy)));
         }
     };
     let door = Door::open(peers, listener);
     let is_us = check_ourselves(&door, &knock, address, report).await?;
     knock_all(&door, &knock, primary, is_us, report).await;
-    Some(door)
+    Ok(Some(door))
 }
 
 /// Whether members can make sense of our URLs.
-async fn check_url(
-    peers: &Peers,
-    primary: &SurveyedPrimary,
-    report: &mut Checklist<'_>,
-) -> Option<()> {
+async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check> {
     let url = &peers.advertise;
-    if let Some(why) = judge::malformed(url) {
-        report.error(
+    let malformed = |why: &dyn Display| {
+        Check::error(
             "our URL",
             format!("--advertise-peer-url {url}: {why}"),
             None,
-        );
-        return None;
-    }
-    let host = Target::parse(url).ok()?.host;
-    let found = match lookup_host((host.as_str(), 0)).await {
-        Ok(found) => found.collect::<Vec<SocketAddr>>(),
-        Err(error) => {
-            let remedy = "the members must resolve it, too";
-            let found = format!("--advertise-peer-url: cannot resolve {host}: {error}");
-            report.error("our URL", found, Some(remedy.to_owned()));
-            return None;
-        }
+        )
     };
+    if let Some(why) = judge::malformed(url) {
+        return Err(malformed(&why));
+    }
+    let host = Target::parse(url).map_err(|why| malformed(&why))?.host;
+    let mut addresses = lookup_host((host.as_str(), 0)).await.map_err(|error| {
+        let found = format!("--advertise-peer-url: cannot resolve {host}: {error}");
+        Check::error("our URL", found, Some("the members must resolve it, too"))
+    })?;
     let is_local = |url: &String| {
         let target = Target::parse(url).ok();
         target.is_some_and(|target| {
@@ -151,11 +143,10 @@ async fn check_url(
         })
     };
     let mut members = primary.voters.iter().map(|voter| &voter.url);
-    if found.iter().all(|address| address.ip().is_loopback()) && !members.all(is_local) {
+    if addresses.all(|address| address.ip().is_loopback()) && !members.all(is_local) {
         let found = format!("--advertise-peer-url {url} is this host only for this host");
         let remedy = "name the address at which the members see it";
-        report.error("our URL", found, Some(remedy.to_owned()));
-        return None;
+        return Err(Check::error("our URL", found, Some(remedy)));
     }
     let is_protected = primary
         .voters
@@ -167,20 +158,19 @@ async fn check_url(
              value would cross the network in clear text, and anybody could write to the standby"
         );
         let remedy = "begin it and --listen-peer-url with https://, and give --peer-cert-file";
-        report.error("our URL", found, Some(remedy.to_owned()));
-        return None;
+        return Err(Check::error("our URL", found, Some(remedy)));
     }
-    Some(())
+    Ok(())
 }
 
-/// Whether our URL leads to us, from here; none if it leads to another process, which the members
+/// Whether our URL leads to us, from here. Fails if it leads to another process, which the members
 /// must not be sent to: an answer of the wrong kind ends a member.
 async fn check_ourselves(
     door: &Door,
     knock: &Knock<'_>,
     address: SocketAddr,
     report: &mut Checklist<'_>,
-) -> Option<bool> {
+) -> Result<bool, Check> {
     let (us, now) = (MemberId(fastrand::u64(1..)), Instant::now());
     let visited = knock.visit(us).await;
     if door
@@ -190,7 +180,7 @@ async fn check_ourselves(
         .is_some_and(|at| *at >= now)
     {
         report.ok("peer port", format!("{} leads to us", knock.url));
-        return Some(true);
+        return Ok(true);
     }
     match visited {
         Ok(()) => {
@@ -199,8 +189,7 @@ async fn check_ourselves(
                 knock.url
             );
             let remedy = "name our own address in --advertise-peer-url";
-            report.error("peer port", found, Some(remedy.to_owned()));
-            None
+            Err(Check::error("peer port", found, Some(remedy)))
         }
         Err(error) => {
             let found = format!(
@@ -210,8 +199,8 @@ async fn check_ourselves(
             );
             let remedy = "is it the right address, and is its port that of --listen-peer-url, or \
                           forwarded to it?";
-            report.warning("peer port", found, Some(remedy.to_owned()));
-            Some(false)
+            report.warning("peer port", found, Some(remedy));
+            Ok(false)
         }
     }
 }
@@ -244,7 +233,7 @@ async fn knock_all(
         };
         let found = format!("{} does not reach {}: {why}", member.name, knock.url);
         let remedy = "look at firewalls, at the name as the member resolves it, and at its log";
-        report.error("members reach us", found, Some(remedy.to_owned()));
+        report.error("members reach us", found, Some(remedy));
         if !is_us {
             return;
         }

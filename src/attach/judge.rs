@@ -6,6 +6,11 @@ use etcd_client::AlarmType;
 
 use crate::etcd::version::Version;
 
+/// etcd's defaults for `--max-request-bytes`, `--quota-backend-bytes` and `--max-txn-ops`.
+pub(super) const REQUEST_BYTES: u64 = 3 << 19;
+pub(super) const QUOTA_BYTES: u64 = 2 << 30;
+pub(super) const TXN_OPS: usize = 128;
+
 /// A process that is started again, or replaced, should be back within this time.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
 /// The window that we recommend.

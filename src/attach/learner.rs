@@ -30,10 +30,10 @@ pub(super) fn check(
          does not add URLs to an existing learner"
     );
     let (reached, stream) = (reached(config, primary), &config.replica.stream);
-    let remedy = Some(reached.add_urls(primary.release(), learner, stream, &missing));
+    let remedy = reached.add_urls(primary.release(), learner, stream, &missing);
     match primary.us {
-        Some(_) => report.warning("learner", found, remedy),
-        None => report.error("learner", found, remedy),
+        Some(_) => report.warning("learner", found, Some(&remedy)),
+        None => report.error("learner", found, Some(&remedy)),
     }
 }
 
@@ -60,14 +60,14 @@ pub(super) fn check_acknowledged(
                 "`run` would halt: {id} has acknowledged index {acknowledged}, and this stream holds \
                  {held}. The standby was emptied or restored, or the learner served another --stream"
             );
-            report.error("learner", found, Some(again));
+            report.error("learner", found, Some(&again));
         }
         None if held == RaftIndex(0) => {
             let found = format!(
                 "the leader does not say whether {id} was used before. If it was, `run` will halt, \
                  as this stream holds nothing"
             );
-            report.warning("learner", found, Some(again));
+            report.warning("learner", found, Some(&again));
         }
         Some(_) | None => {}
     }
@@ -118,5 +118,5 @@ fn check_place(config: &Config, primary: &SurveyedPrimary, report: &mut Checklis
             other.name
         )
     };
-    report.error("learner", found, Some(remedy));
+    report.error("learner", found, Some(&remedy));
 }

@@ -59,17 +59,20 @@ impl Attaching {
                 report.error("our URL", found, None);
             }
         }
-        let primary = Box::pin(SurveyedPrimary::meet(config, &self.peers, &mut report)).await;
+        let met = Box::pin(SurveyedPrimary::meet(config, &self.peers, &mut report)).await;
+        let primary = report.passed(met);
         let (mut open, mut door) = (None, None);
         if let Some(primary) = &primary {
             learner::check(config, primary, &self.urls(), &mut report);
-            open = Box::pin(Open::to(config, primary, &mut report)).await;
+            let opened = Box::pin(Open::to(config, primary, &mut report)).await;
+            open = report.passed(opened);
             if let Some(open) = &open {
                 watch::check_distribution(&open.cluster, &primary.members, &mut report).await;
             }
             // Members that know us have nothing to find out.
             if primary.us.is_none() {
-                door = Box::pin(door::check(&self.peers, primary, &mut report)).await;
+                let checked = Box::pin(door::check(&self.peers, primary, &mut report)).await;
+                door = report.passed(checked).flatten();
             }
         }
         let used_bytes = open.as_ref().map(|open| open.used_bytes);
@@ -94,8 +97,7 @@ impl Preflight {
     /// True if nothing is in the way.
     #[must_use]
     pub fn is_good(&self) -> bool {
-        let mut checks = self.checks.iter();
-        checks.all(|check| check.outcome != CheckOutcome::Error)
+        !self.checks.iter().any(Check::is_error)
     }
 
     #[must_use]

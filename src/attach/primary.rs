@@ -9,7 +9,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use itertools::Itertools as _;
 
 use super::judge;
-use super::report::Checklist;
+use super::report::{Check, Checklist};
 use crate::client::{Cluster, Members, Role};
 use crate::config::{Client, Config, Peers};
 use crate::etcd::commands::Reached;
@@ -54,12 +54,12 @@ pub(super) struct Voter {
 }
 
 impl SurveyedPrimary {
-    /// Asks the members; none if they cannot be asked, or are not one cluster.
+    /// Asks the members; fails if they cannot be asked, or are not one cluster.
     pub(super) async fn meet(
         config: &Config,
         peers: &Peers,
         report: &mut Checklist<'_>,
-    ) -> Option<Self> {
+    ) -> Result<Self, Check> {
         let asking = join::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
         let (cluster, members, us) = match Box::pin(asking).await {
             Ok(Lookup::Found(found)) => {
@@ -68,8 +68,7 @@ impl SurveyedPrimary {
             }
             Ok(Lookup::NotListed { cluster, members }) => (cluster, members, None),
             Err(error) => {
-                report.error("primary", error, None);
-                return None;
+                return Err(Check::error("primary", error, None));
             }
         };
         let voters = members.iter().filter(|member| !member.is_learner);
@@ -84,7 +83,7 @@ impl SurveyedPrimary {
         primary.check_members(&silent, report);
         primary.check_releases(report);
         primary.check_clocks(report);
-        Some(primary)
+        Ok(primary)
     }
 
     /// The lowest release that a voter runs.
@@ -106,9 +105,9 @@ impl SurveyedPrimary {
             "bring them back first: a cluster that lacks a member is in no state to be changed";
         let needs_all = self.release().is_none_or(judge::needs_all_voters);
         if needs_all || count <= silent.len() {
-            report.error("members", found, Some(remedy.to_owned()));
+            report.error("members", found, Some(remedy));
         } else {
-            report.warning("members", found, Some(remedy.to_owned()));
+            report.warning("members", found, Some(remedy));
         }
     }
 
@@ -123,11 +122,11 @@ impl SurveyedPrimary {
         } else if releases.len() > 1 {
             let remedy = "finish the upgrade first: an entry that these apply differently halts the \
                           stream";
-            report.warning("release", names, Some(remedy.to_owned()));
+            report.warning("release", names, Some(remedy));
         } else if releases.iter().any(|release| release.is_beyond_known()) {
             let remedy = "this release is newer than this program: look for an update, as an entry \
                           that it may apply differently halts the stream";
-            report.warning("release", names, Some(remedy.to_owned()));
+            report.warning("release", names, Some(remedy));
         } else {
             report.ok("release", names);
         }
@@ -148,7 +147,7 @@ impl SurveyedPrimary {
         );
         let remedy =
             "synchronise them: certificates are judged by them, and so is how old things are";
-        report.warning("clocks", found, Some(remedy.to_owned()));
+        report.warning("clocks", found, Some(remedy));
     }
 
     /// The lowest value of a flag among the voters.
@@ -164,12 +163,9 @@ impl SurveyedPrimary {
     pub(super) fn request_bytes_max(&self) -> u64 {
         let values = self.voters.iter();
         let values = values.filter_map(|voter| voter.flags.number("max-request-bytes"));
-        values.max().unwrap_or(REQUEST_BYTES_MAX)
+        values.max().unwrap_or(judge::REQUEST_BYTES)
     }
 }
-
-/// etcd's default for `--max-request-bytes`.
-const REQUEST_BYTES_MAX: u64 = 3 << 19;
 
 async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, String> {
     let tls = peers.tls.as_ref();
@@ -217,12 +213,12 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// Connects as the client that is to add the learner; none if that is not possible.
+    /// Connects as the client that is to add the learner.
     pub(super) async fn to(
         config: &Config,
         primary: &SurveyedPrimary,
         report: &mut Checklist<'_>,
-    ) -> Option<Self> {
+    ) -> Result<Self, Check> {
         let client = client(config, primary, report)?;
         let members = Members::new(client.endpoints.clone(), &client.session);
         for (endpoint, cluster) in members.clusters(PATIENCE).await {
@@ -232,32 +228,21 @@ impl Open {
                      --primary-peer-urls to {}: name one cluster only",
                     primary.cluster
                 );
-                report.error("client URLs", found, None);
-                return None;
+                return Err(Check::error("client URLs", found, None));
             }
         }
-        let cluster = match Box::pin(client.connect(Role::PRIMARY)).await {
-            Ok(cluster) => cluster,
-            Err(fatal) => {
-                let remedy = "look at --primary-endpoints, --primary-user and the password";
-                report.error("client URLs", fatal.message, Some(remedy.to_owned()));
-                return None;
-            }
-        };
+        let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
+        let remedy = "look at --primary-endpoints, --primary-user and the password";
+        let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
+        let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy)))?;
         if let Err(fatal) = cluster.must_be_root().await {
             let remedy = "--primary-user must have role root to add a member, or \
                           --primary-cert be its certificate";
-            report.error("client URLs", fatal.message, Some(remedy.to_owned()));
-            return None;
+            return Err(refused(fatal, Some(remedy)));
         }
         report.ok("client URLs", format!("let {} in", client.user));
-        let status = match cluster.status().await {
-            Ok(status) => status,
-            Err(fatal) => {
-                report.error("client URLs", fatal.message, None);
-                return None;
-            }
-        };
+        let status = cluster.status().await;
+        let status = status.map_err(|fatal| refused(fatal, None))?;
         let open = Self {
             cluster,
             used_bytes: u64::try_from(status.raft_used_db_size()).unwrap_or(0),
@@ -265,7 +250,7 @@ impl Open {
             index: status.raft_index(),
         };
         open.check_alarms(report).await;
-        Some(open)
+        Ok(open)
     }
 
     async fn check_alarms(&self, report: &mut Checklist<'_>) {
@@ -275,13 +260,13 @@ impl Open {
                 let remedy = "finish the switch-over with `etcd-syncer switch`, or take it back with \
                               `etcd-syncer switch --abort`";
                 let found = "the primary is frozen for a switch-over";
-                report.error("alarms", found, Some(remedy.to_owned()));
+                report.error("alarms", found, Some(remedy));
             }
             Ok(alarms) if alarms.is_empty() => report.ok("alarms", "none"),
             Ok(alarms) => {
                 let found = alarm_list(&alarms);
                 let remedy = "repair the primary first, then `etcdctl alarm disarm`";
-                report.error("alarms", found, Some(remedy.to_owned()));
+                report.error("alarms", found, Some(remedy));
             }
             Err(fatal) => report.warning("alarms", fatal.message, None),
         }
@@ -313,7 +298,7 @@ impl Open {
             HumanDuration(lasts)
         );
         match window.remedy {
-            Some(remedy) => report.warning("log", found, Some(remedy)),
+            Some(remedy) => report.warning("log", found, Some(&remedy)),
             None => report.ok("log", found),
         }
     }
@@ -324,9 +309,9 @@ fn client(
     config: &Config,
     primary: &SurveyedPrimary,
     report: &mut Checklist<'_>,
-) -> Option<Client> {
+) -> Result<Client, Check> {
     if let Some(client) = &config.primary {
-        return Some(client.clone());
+        return Ok(client.clone());
     }
     let urls = primary
         .voters
@@ -336,25 +321,18 @@ fn client(
     let given = format!("--primary-endpoints={}", endpoints.join(","));
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
         let found = "the primary's client URLs are not known, and a member is added there";
-        report.error(
-            "client URLs",
-            found,
-            Some(format!("give {given}, with --primary-cacert")),
-        );
-        return None;
+        let remedy = format!("give {given}, with --primary-cacert");
+        return Err(Check::error("client URLs", found, Some(&remedy)));
     }
     let found = "--primary-endpoints is missing: without it nothing proves that the standby is what \
                  the primary is";
-    report.warning(
-        "proof",
-        found,
-        Some(format!("give {given}, here and to `run`")),
-    );
+    let remedy = format!("give {given}, here and to `run`");
+    report.warning("proof", found, Some(&remedy));
     let reached = Reached {
         endpoints: endpoints.clone(),
         ..Reached::default()
     };
-    Some(Client {
+    Ok(Client {
         endpoints,
         reached,
         user: "nobody".to_owned(),

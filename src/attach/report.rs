@@ -19,6 +19,31 @@ pub struct Check {
     pub remedy: Option<String>,
 }
 
+impl Check {
+    fn new(
+        what: &'static str,
+        outcome: CheckOutcome,
+        found: impl ToString,
+        remedy: Option<&str>,
+    ) -> Self {
+        Self {
+            what,
+            outcome,
+            found: found.to_string(),
+            remedy: remedy.map(str::to_owned),
+        }
+    }
+
+    pub(super) fn error(what: &'static str, found: impl ToString, remedy: Option<&str>) -> Self {
+        Self::new(what, CheckOutcome::Error, found, remedy)
+    }
+
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.outcome == CheckOutcome::Error
+    }
+}
+
 pub(super) struct Checklist<'a> {
     checks: Vec<Check>,
     show: &'a mut dyn FnMut(&Check),
@@ -32,47 +57,34 @@ impl<'a> Checklist<'a> {
     }
 
     pub(super) fn ok(&mut self, what: &'static str, found: impl ToString) {
-        self.note(what, CheckOutcome::Ok, found, None);
+        self.note(Check::new(what, CheckOutcome::Ok, found, None));
     }
 
     pub(super) fn warning(
         &mut self,
         what: &'static str,
         found: impl ToString,
-        remedy: Option<String>,
+        remedy: Option<&str>,
     ) {
-        self.note(what, CheckOutcome::Warning, found, remedy);
+        self.note(Check::new(what, CheckOutcome::Warning, found, remedy));
     }
 
-    pub(super) fn error(
-        &mut self,
-        what: &'static str,
-        found: impl ToString,
-        remedy: Option<String>,
-    ) {
-        self.note(what, CheckOutcome::Error, found, remedy);
+    pub(super) fn error(&mut self, what: &'static str, found: impl ToString, remedy: Option<&str>) {
+        self.note(Check::error(what, found, remedy));
     }
 
-    fn note(
-        &mut self,
-        what: &'static str,
-        outcome: CheckOutcome,
-        found: impl ToString,
-        remedy: Option<String>,
-    ) {
-        let check = Check {
-            what,
-            outcome,
-            found: found.to_string(),
-            remedy,
-        };
+    /// The result of a series of checks; none if an error ended it, which is noted.
+    pub(super) fn passed<T>(&mut self, result: Result<T, Check>) -> Option<T> {
+        result.map_err(|check| self.note(check)).ok()
+    }
+
+    fn note(&mut self, check: Check) {
         (self.show)(&check);
         self.checks.push(check);
     }
 
     pub(super) fn has_errors(&self) -> bool {
-        let mut checks = self.checks.iter();
-        checks.any(|check| check.outcome == CheckOutcome::Error)
+        self.checks.iter().any(Check::is_error)
     }
 
     pub(super) fn into_checks(self) -> Vec<Check> {

@@ -6,7 +6,7 @@ mod limits;
 use etcd_client::AlarmType;
 
 use self::limits::RequestLimits;
-use super::judge::{self, Fit};
+use super::judge::{self, Fit, QUOTA_BYTES, TXN_OPS};
 use super::primary::{PATIENCE, SurveyedPrimary, alarm_list, size};
 use super::report::Checklist;
 use crate::client::{Members, Role};
@@ -16,10 +16,6 @@ use crate::etcd::session::AuthSession;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, Revisions, first_contact};
-
-/// etcd's own defaults.
-const QUOTA_BYTES: u64 = 2 << 30;
-const TXN_OPS: usize = 128;
 
 pub(super) async fn check(
     config: &Config,
@@ -45,7 +41,7 @@ pub(super) async fn check(
                 None
             };
             return match exchanged {
-                Some(why) => report.error("standby", why, Some(EXCHANGE.to_owned())),
+                Some(why) => report.error("standby", why, Some(EXCHANGE)),
                 None => report.error("standby", error, None),
             };
         }
@@ -115,17 +111,13 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
              to {}",
             contact.cluster
         );
-        report.error("standby", found, Some("name one cluster only".to_owned()));
+        report.error("standby", found, Some("name one cluster only"));
         return false;
     }
     let silent = client.endpoints.len() - clusters.len();
     if silent > 0 {
         let found = format!("no answer from {silent} of --standby-endpoints");
-        report.warning(
-            "standby",
-            found,
-            Some("bring these members back".to_owned()),
-        );
+        report.warning("standby", found, Some("bring these members back"));
     }
     true
 }
@@ -158,7 +150,7 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
         "to change that, begin with a copy of the primary: `etcd-syncer seed {primary} seed.db` writes \
          it, and prints the commands that come next"
     );
-    report.warning("revisions", found, Some(remedy));
+    report.warning("revisions", found, Some(&remedy));
 }
 
 /// Whether the stream survives every request that the primary accepts, on each member of both
@@ -177,7 +169,7 @@ async fn check_limits(
         let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
         let is_frozen = !cluster.half_frozen_by().await?.is_empty();
         let remedy = judge::about_alarms(is_frozen, &kinds);
-        report.error("limits", found, Some(remedy.to_owned()));
+        report.error("limits", found, Some(remedy));
         return Ok(());
     }
     let members = cluster.member_list().await?;
@@ -192,7 +184,7 @@ async fn check_limits(
         is_fine = false;
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
-        report.warning("limits", found, Some(remedy));
+        report.warning("limits", found, Some(&remedy));
     }
     if is_fine {
         report.ok(
@@ -208,7 +200,7 @@ fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) -> boo
         let names = silent.join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
         let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
-        report.warning("limits", found, Some(remedy));
+        report.warning("limits", found, Some(&remedy));
     }
     silent.is_empty()
 }
@@ -233,7 +225,7 @@ fn check_room(
     );
     let quota = used.saturating_mul(2).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
-    report.error("limits", found, Some(remedy));
+    report.error("limits", found, Some(&remedy));
     false
 }
 
@@ -266,7 +258,7 @@ async fn check_requests(
                  does not fit then",
                 least.name
             );
-            report.warning("limits", found, Some(remedy));
+            report.warning("limits", found, Some(&remedy));
         }
         Fit::NotAll => {
             let found = format!(
@@ -274,7 +266,7 @@ async fn check_requests(
                  {least_said}: the stream halts at the first entry that does not fit",
                 least.name
             );
-            report.error("limits", found, Some(remedy));
+            report.error("limits", found, Some(&remedy));
         }
     }
     false

@@ -96,7 +96,7 @@ fn check_learners(config: &Config, members: &[Member], report: &mut Checklist<'_
         report.warning(
             "learner",
             "the primary has one, and a watch needs none",
-            Some(remedy),
+            Some(&remedy),
         );
     }
 }
@@ -122,7 +122,7 @@ pub(super) async fn check_distribution(
         let found = format!(
             "the primary has the keys of {name}, whose embedded etcd makes a voter of every learner"
         );
-        let remedy = Some("use --source watch, which needs no learner".to_owned());
+        let remedy = Some("use --source watch, which needs no learner");
         match cluster
             .read(format!("{name}/apiaddresses").as_bytes())
             .await

@@ -15,6 +15,7 @@ use etcd_client::{Error, GetOptions};
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
+use crate::attach::judge::{QUOTA_BYTES, REQUEST_BYTES};
 use crate::attach::primary::PATIENCE;
 use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::ids::MemberId;
@@ -22,9 +23,6 @@ use crate::etcd::member::Member;
 use crate::etcd::session::AuthSession;
 use crate::peer::flags::Flags;
 
-/// etcd's own defaults.
-const REQUEST_BYTES: u64 = 3 << 19;
-const QUOTA_BYTES: u64 = 2 << 30;
 /// The overhead that a message may have on top of its request.
 const OVERHEAD_BYTES: u64 = 512 << 10;
 /// Longer ones are not tried: more memory than any member should need for one.
