@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::ask::is_confirmed;
+use super::ask::{confirm, is_confirmed};
 use super::report::{print_json, say};
 use super::text::Screen;
 use crate::attach::{
@@ -102,7 +102,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
     let mut show = rows(&verb);
     let looking = Box::pin(attaching.look(&mut show));
     let known = runtime.block_on(aloud("looking at both clusters", looking));
-    let done = runtime.block_on(async { Box::pin(change(&attaching, &known, &verb)).await });
+    let done = runtime.block_on(Box::pin(change(&attaching, &known, &verb)));
     if verb.json {
         let added = done.as_ref().ok().cloned().flatten();
         let checks = &known.checks;
@@ -141,10 +141,7 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
             added: None,
         })?;
     }
-    if checks
-        .iter()
-        .any(|check| check.outcome == CheckOutcome::Error)
-    {
+    if checks.iter().any(Check::is_error) {
         return Err(Fatal::new(Exit::Failed, "not ready: see the errors above"));
     }
     if !verb.json {
@@ -174,8 +171,11 @@ async fn change(
         attaching.urls().join(","),
         cluster.unwrap_or_default()
     );
-    if !verb.yes && !is_confirmed(&question)? {
-        return stop("not attached: nothing was changed in the primary");
+    if !verb.yes {
+        confirm(
+            &question,
+            "not attached: nothing was changed in the primary",
+        )?;
     }
     let added = attaching.add(known).await?;
     if added.unreached_by.is_empty() {
@@ -211,26 +211,25 @@ fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
 }
 
 pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
-    let primary = args.primary.check(args.tls.min_version);
-    let primary = primary.map_err(|error| Fatal::new(Exit::Usage, error))?;
-    let missing = || Fatal::new(Exit::Usage, "--primary-endpoints is missing");
+    let missing = "--primary-endpoints is missing";
     let detaching = Detaching {
-        primary: primary.ok_or_else(missing)?,
+        primary: args.primary.required(args.tls.min_version, missing)?,
         member: args.member,
         url: args.advertise_peer_url,
     };
     let (verb, runtime) = (args.verb, super::runtime()?);
     let looking = Box::pin(detaching.look());
     let found = runtime.block_on(aloud("asking the primary", looking))?;
-    let is_removed = match &found {
-        None => false,
-        Some(found) => {
-            if !verb.json {
-                say(&described(found))?;
-            }
-            !verb.dry_run && remove(&detaching, found, &verb, &runtime)?
+    if let Some(found) = &found {
+        if !verb.json {
+            say(&described(found))?;
         }
-    };
+        if !verb.dry_run {
+            confirm_removal(found, &verb)?;
+            runtime.block_on(Box::pin(detaching.remove(found)))?;
+        }
+    }
+    let is_removed = found.is_some() && !verb.dry_run;
     if verb.json {
         let report = serde_json::json!({ "learner": found, "removed": is_removed });
         print_json(&report)?;
@@ -261,12 +260,7 @@ fn described(found: &Leftover) -> String {
     )
 }
 
-fn remove(
-    detaching: &Detaching,
-    found: &Leftover,
-    verb: &Verb,
-    runtime: &tokio::runtime::Runtime,
-) -> Result<bool, Fatal> {
+fn confirm_removal(found: &Leftover, verb: &Verb) -> Result<(), Fatal> {
     if verb.yes && !found.is_certain {
         let message = format!(
             "not removed: it may be another's, as nothing named it. Add --member={}",
@@ -274,10 +268,11 @@ fn remove(
         );
         return Err(Fatal::new(Exit::Failed, message));
     }
-    if !verb.yes && !is_confirmed("Remove it from the primary?")? {
-        let message = "not removed: nothing was changed";
-        return Err(Fatal::new(Exit::Failed, message));
+    if !verb.yes {
+        confirm(
+            "Remove it from the primary?",
+            "not removed: nothing was changed",
+        )?;
     }
-    runtime.block_on(async { Box::pin(detaching.remove(found)).await })?;
-    Ok(true)
+    Ok(())
 }

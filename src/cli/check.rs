@@ -50,8 +50,8 @@ pub(super) struct Args {
 
 const BAR: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]";
 
-fn usage(error: impl std::fmt::Display) -> Fatal {
-    Fatal::new(Exit::Usage, error)
+fn usage(message: &str) -> Fatal {
+    Fatal::new(Exit::Usage, message)
 }
 
 /// Scripts tell a difference from a failure by the exit code.
@@ -68,12 +68,9 @@ fn of_zookeeper(args: Args) -> Result<Exit, Fatal> {
             "--quick, --members and --max-rate are for an etcd primary",
         ));
     }
-    let ensemble = args
-        .zookeeper
-        .check(args.standby.min_version())
-        .map_err(usage)?;
-    let scope = args.zookeeper.scope(&ensemble.chroot).map_err(usage)?;
-    let (standby, runtime) = (args.standby.check().map_err(usage)?, super::runtime()?);
+    let ensemble = args.zookeeper.check(args.standby.min_version())?;
+    let scope = args.zookeeper.scope(&ensemble.chroot)?;
+    let (standby, runtime) = (args.standby.check()?, super::runtime()?);
     super::process::warn_of_retired();
     let requests = [
         args.repair.then_some(Request::Compare),
@@ -99,15 +96,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if args.take {
         return Err(usage("--take needs --zookeeper-servers"));
     }
-    let min_version = args.standby.min_version();
-    let primary = args.primary.check(min_version).map_err(usage)?;
-    let missing = || {
-        Fatal::new(
-            Exit::Usage,
-            "--primary-endpoints is missing, or --zookeeper-servers",
-        )
-    };
-    let primary = primary.ok_or_else(missing)?;
+    let missing = "--primary-endpoints is missing, or --zookeeper-servers";
+    let primary = args.primary.required(args.standby.min_version(), missing)?;
     let runtime = super::runtime()?;
     if args.members {
         let report =
@@ -120,7 +110,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         });
     }
     let options = CheckOptions {
-        standby: args.standby.check().map_err(usage)?,
+        standby: args.standby.check()?,
         primary,
         stream: args.stream.name,
         quick: args.quick,

@@ -56,15 +56,15 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
-    let missing = |what| Fatal::new(Exit::Usage, what);
+    let no_cluster = || Fatal::new(Exit::Usage, NO_CLUSTER);
     let from = match args.from {
         Some(file) => From::Saved {
             file,
-            cluster: args.primary_cluster_id.ok_or_else(|| missing(NO_CLUSTER))?,
+            cluster: args.primary_cluster_id.ok_or_else(no_cluster)?,
         },
         None => {
-            let primary = args.primary.check(args.tls.min_version)?;
-            From::Primary(Box::new(primary.ok_or_else(|| missing(NO_SOURCE))?))
+            let primary = args.primary.required(args.tls.min_version, NO_SOURCE)?;
+            From::Primary(Box::new(primary))
         }
     };
     for (_, url) in &args.initial_cluster {
@@ -81,10 +81,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         output: args.output,
         overwrite: args.force,
     };
-    let report = super::runtime()?.block_on(async {
-        let seeding = Box::pin(options.seed());
-        aloud("copying the primary's database", seeding).await
-    })?;
+    let seeding = aloud("copying the primary's database", Box::pin(options.seed()));
+    let report = super::runtime()?.block_on(seeding)?;
     let next = Next::of(&report, options.source, &args.initial_cluster);
     report::print(&next, args.json, print)?;
     Ok(Exit::Ok)

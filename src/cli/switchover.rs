@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use self::text::{describe, describe_missing, print};
-use super::ask::is_confirmed;
+use super::ask::confirm;
 use super::report::{self, unwritten};
 use crate::client::aloud;
 use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
@@ -19,7 +19,7 @@ use crate::switchover::steps::Done;
 use crate::switchover::{self, Assessment, Clusters, Course, Forecast, Remains};
 
 /// What both need to know.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Debug, clap::Args)]
 struct Common {
     #[command(flatten)]
     standby: StandbyArgs,
@@ -102,9 +102,8 @@ pub(super) struct Drill {
 }
 
 pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
-    let standby = args.standby.check();
     let options = Clusters {
-        standby: standby.map_err(|error| Fatal::new(Exit::Usage, error))?,
+        standby: args.standby.check()?,
         stream: args.stream.name,
         primary: None,
         remains: Remains::default(),
@@ -114,9 +113,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         programs: args.etcd_dir,
         folder: args.dir,
     };
-    let mut err = io::stderr();
-    let drilling = switchover::drill(&options, &place, |done| show(done, &mut err));
-    let drilling = aloud("rehearsing", drilling);
+    let drilling = aloud("rehearsing", switchover::drill(&options, &place, show));
     let report = super::runtime()?.block_on(async {
         let stop = super::process::stop_on_signals(std::future::ready(()))?;
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
@@ -135,59 +132,54 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
 
 pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
     if args.forget {
-        return forget(args.common);
+        return forget(&args.common);
     }
     let remains = Remains {
         data_dirs: args.data_dir,
         accepts_loss: args.accept_loss,
     };
-    run(args.common, remains, args.force, false)
+    run(&args.common, remains, args.force, false)
 }
 
 pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
     if args.back {
         return back::main(args.common, args.dir);
     }
-    let is_done = !(args.common.dry_run || args.common.abort);
-    let holding = args.hold.filter(|_| is_done);
-    let holding = holding.map(|time| (time, args.common.clone()));
-    let exit = run(args.common, Remains::default(), true, true)?;
-    if let Some((time, common)) = holding {
+    let common = &args.common;
+    let exit = run(common, Remains::default(), true, true)?;
+    if let Some(time) = args.hold.filter(|_| !common.dry_run && !common.abort) {
         hold(common, time)?;
     }
     Ok(exit)
 }
 
-fn options(args: Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
-    let min_version = args.standby.min_version();
+fn options(args: &Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
     Ok(Clusters {
-        standby: args.standby.check()?,
-        stream: args.stream.name,
-        primary: args.primary.check(min_version)?,
+        standby: args.standby.clone().check()?,
+        stream: args.stream.name.clone(),
+        primary: args.primary.clone().check(args.standby.min_version())?,
         remains,
         force,
     })
 }
 
-fn forget(args: Common) -> Result<Exit, Fatal> {
-    let (is_dry, is_agreed) = (args.dry_run, args.yes);
+fn forget(args: &Common) -> Result<Exit, Fatal> {
     let options = options(args, Remains::default(), false)?;
-    let mut err = io::stderr();
-    if is_dry {
+    if args.dry_run {
         let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
-        writeln!(err, "ready    {what}").map_err(unwritten)?;
+        writeln!(io::stderr(), "ready    {what}").map_err(unwritten)?;
         return Ok(Exit::Ok);
     }
-    let question = "Remove our records there? `etcd-syncer switch --back` needs them.";
-    if !is_agreed && !is_confirmed(question)? {
-        return Err(Fatal::new(Exit::Failed, "nothing was removed"));
+    if !args.yes {
+        let question = "Remove our records there? `etcd-syncer switch --back` needs them.";
+        confirm(question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(&options, |done| show(done, &mut err));
+    let forgetting = switchover::forget(&options, show);
     super::runtime()?.block_on(aloud("removing our records", forgetting))?;
     Ok(Exit::Ok)
 }
 
-fn hold(args: Common, time: Duration) -> Result<(), Fatal> {
+fn hold(args: &Common, time: Duration) -> Result<(), Fatal> {
     let options = options(args, Remains::default(), false)?;
     let mut err = io::stderr();
     // The terminal may be gone; the work goes on.
@@ -198,13 +190,13 @@ fn hold(args: Common, time: Duration) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<Exit, Fatal> {
-    let mut options = options(args.clone(), remains, force)?;
+fn run(args: &Common, remains: Remains, force: bool, is_planned: bool) -> Result<Exit, Fatal> {
+    let mut options = options(args, remains, force)?;
     let runtime = super::runtime()?;
     runtime.block_on(aloud("asking both clusters", options.find_members()));
     let mut err = io::stderr();
     if args.abort {
-        let calling_off = switchover::call_off(&options, |done| show(done, &mut err));
+        let calling_off = switchover::call_off(&options, show);
         runtime.block_on(aloud("taking it back", calling_off))?;
         return Ok(Exit::Ok);
     }
@@ -229,15 +221,13 @@ fn run(args: Common, remains: Remains, force: bool, is_planned: bool) -> Result<
         writeln!(err, "ready    {verdict}").map_err(unwritten)?;
         return Ok(Exit::Ok);
     }
-    if !args.yes && !is_confirmed("Promote this standby?")? {
-        let message = "not promoted: nothing was changed";
-        return Err(Fatal::new(Exit::Failed, message));
+    if !args.yes {
+        confirm("Promote this standby?", "not promoted: nothing was changed")?;
     }
-    let shown = |done: &Done| show(done, &mut err);
     let report = if is_planned {
-        runtime.block_on(switchover::switch(&options, &known, course, shown))?
+        runtime.block_on(switchover::switch(&options, &known, course, show))?
     } else {
-        runtime.block_on(switchover::promote(&options, &known, shown))?
+        runtime.block_on(switchover::promote(&options, &known, show))?
     };
     report::print(&report, args.json, print)?;
     Ok(Exit::Ok)
@@ -281,6 +271,6 @@ async fn forecast(
 }
 
 /// The terminal may be gone; the work goes on.
-fn show(done: &Done, out: &mut impl Write) {
-    let _gone = writeln!(out, "{:>7.2} s  {}", done.seconds, done.what);
+fn show(done: &Done) {
+    let _gone = writeln!(io::stderr(), "{:>7.2} s  {}", done.seconds, done.what);
 }

@@ -33,10 +33,7 @@ pub(super) struct AllowDeletions {
 }
 
 pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
-    let standby = args
-        .standby
-        .check()
-        .map_err(|error| Fatal::new(Exit::Usage, error))?;
+    let standby = args.standby.check()?;
     let (runtime, stream) = (super::runtime()?, &args.stream.name);
     let standby = runtime.block_on(aloud("connecting", standby.connect(Role::STANDBY)))?;
     runtime
@@ -44,14 +41,8 @@ pub(super) fn allow_deletions(args: AllowDeletions) -> Result<Exit, Fatal> {
         .ok_or_else(no_stream)?;
     if !args.yes {
         let state = runtime.block_on(describe(&standby, stream))?;
-        if !ask::is_confirmed(&format!(
-            "{state}.\nDelete every key whose node is missing?"
-        ))? {
-            return Err(Fatal::new(
-                Exit::Failed,
-                format!("nothing was changed; {state}"),
-            ));
-        }
+        let question = format!("{state}.\nDelete every key whose node is missing?");
+        ask::confirm(&question, &format!("nothing was changed; {state}"))?;
     }
     report::say(&runtime.block_on(async {
         let stop = super::process::stop_on_signals(async {})?;

@@ -14,7 +14,7 @@ use crate::client::{Cluster, ClusterOptions, Role};
 use crate::etcd::commands::Reached;
 use crate::etcd::secret::Credentials;
 use crate::etcd::session::AuthSession;
-use crate::exit::Fatal;
+use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::Access;
 use crate::replica::standby::Etcd;
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
@@ -248,6 +248,12 @@ impl PrimaryArgs {
             timeout: PRIMARY_TIMEOUT,
         };
         client.check().map(Some)
+    }
+
+    /// For a command that needs the primary; `missing` is its error without a URL.
+    pub fn required(self, min_version: MinVersion, missing: &str) -> Result<Client, Fatal> {
+        let client = self.check(min_version)?;
+        client.ok_or_else(|| Fatal::new(Exit::Usage, missing))
     }
 }
 

@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 
-use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
+use super::login::{PASSWORDS, PasswordSource};
 use super::spelling::is_set;
 use super::values::Listen;
 use super::{Config, File, SourceConfig, Urls};
@@ -67,14 +67,10 @@ pub fn settings(
         })
     };
     let mut settings: Vec<Setting> = run.get_arguments().filter_map(setting).collect();
-    for (name, place) in [
-        ("standby-password", STANDBY_PASSWORD),
-        ("primary-password", PRIMARY_PASSWORD),
-        ("zookeeper-password", ZOOKEEPER_PASSWORD),
-    ] {
+    for PasswordSource { name, variable } in PASSWORDS {
         let has_file = settings.iter().any(|it| it.name == format!("{name}-file"));
-        if is_set(place.variable) && !has_file {
-            let variable = place.variable.to_owned();
+        if is_set(variable) && !has_file {
+            let variable = variable.to_owned();
             settings.push(Setting {
                 name: name.to_owned(),
                 value: None,

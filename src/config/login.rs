@@ -14,22 +14,24 @@ const PASSWORD_BYTES_MAX: usize = 72;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PasswordSource {
     pub(super) variable: &'static str,
-    /// The option that names a file.
-    option: &'static str,
+    /// The option that names a file is this with `-file`.
+    pub(super) name: &'static str,
 }
 
 pub(super) const STANDBY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_STANDBY_PASSWORD",
-    option: "--standby-password-file",
+    name: "standby-password",
 };
 pub(super) const PRIMARY_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
-    option: "--primary-password-file",
+    name: "primary-password",
 };
 pub(super) const ZOOKEEPER_PASSWORD: PasswordSource = PasswordSource {
     variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD",
-    option: "--zookeeper-password-file",
+    name: "zookeeper-password",
 };
+pub(super) const PASSWORDS: [PasswordSource; 3] =
+    [STANDBY_PASSWORD, PRIMARY_PASSWORD, ZOOKEEPER_PASSWORD];
 
 const BOM: &str = "\u{feff}";
 
@@ -70,7 +72,7 @@ pub(super) fn password(
     place: PasswordSource,
 ) -> Result<Option<Password>, ConfigError> {
     match file {
-        Some(path) => from_file(&path, place.option).map(Some),
+        Some(path) => from_file(&path, place.name).map(Some),
         None => from_environment(place.variable),
     }
 }
@@ -89,7 +91,7 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
 }
 
 /// The first line of a file, which is all of it.
-fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
+fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     let read = std::fs::read(path);
     // A path that names no file may be the password itself.
     if !path.exists()
@@ -97,7 +99,7 @@ fn from_file(path: &Path, option: &str) -> Result<Password, ConfigError> {
     {
         let why =
             format!("{error}; give the path of a file that holds the password, and nothing else");
-        return Err(unusable(&format!("the file of {option}"), why));
+        return Err(unusable(&format!("the file of --{name}-file"), why));
     }
     let place = path.display().to_string();
     let bytes = read.map_err(|error| unusable(&place, error))?;

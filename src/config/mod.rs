@@ -309,7 +309,6 @@ impl RunArgs {
         let process = self.process;
         let mut replica = replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
-            obeys_resync: true,
             ..self.stream.check(&standby)?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();

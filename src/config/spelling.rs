@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
 use super::ConfigError;
-use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD, ZOOKEEPER_PASSWORD};
+use super::login::PASSWORDS;
 use super::values::VARIABLE_PREFIX;
 
 /// The known name that is a typing error away from this one.
@@ -40,7 +40,7 @@ fn variable(option: &Arg) -> Option<&str> {
 fn known_variables(program: &Command) -> impl Iterator<Item = &str> {
     let commands = program.get_subcommands().chain([program]);
     let options = commands.flat_map(Command::get_arguments);
-    let passwords = [STANDBY_PASSWORD, PRIMARY_PASSWORD, ZOOKEEPER_PASSWORD].map(|it| it.variable);
+    let passwords = PASSWORDS.map(|it| it.variable);
     options.filter_map(variable).chain(passwords)
 }
 

@@ -1,13 +1,14 @@
 //! Options of a replication: which keys, and how they are written.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::units::{at_least, period, size};
-use super::values::{choice, scope, stream};
+use super::values::{choice, stream};
 use super::{Client, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::scope::Mode;
+use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::replica::{self, Revisions};
 
 /// Which replication is meant.
@@ -149,13 +150,15 @@ impl StreamArgs {
     /// How `standby` is written.
     pub fn check(self, standby: &Client) -> Result<replica::ReplicaOptions, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
+        let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
+            .map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;
         let mode = if self.shared {
             Mode::Shared
         } else {
             Mode::Exclusive
         };
         Ok(replica::ReplicaOptions {
-            scope: scope(include, exclude, &self.rewrite_prefix, mode)?,
+            scope: Arc::new(Scope::new(Prefixes { mode, ..prefixes })?),
             stream: self.stream.name,
             history: self.history,
             batch_ops_max: self.batch_ops_max,

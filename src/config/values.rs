@@ -4,13 +4,11 @@ use std::any::TypeId;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
 
 use super::{ConfigError, Urls};
-use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
 use crate::tls::MinVersion;
 
 /// The heading of options that have no default. They may stand in a file, so the parser does not
@@ -65,19 +63,6 @@ pub(super) fn stream(name: &str) -> Result<String, &'static str> {
         return Err("use 1 to 64 letters, digits, dots, dashes and underscores, no dot in front");
     }
     Ok(name.to_owned())
-}
-
-/// Prefixes that make sense together.
-pub(super) fn scope(
-    include: &[String],
-    exclude: &[String],
-    rewrite: &[String],
-    mode: Mode,
-) -> Result<Arc<Scope>, ConfigError> {
-    let prefixes = scope::parse(include, exclude, rewrite);
-    let prefixes =
-        prefixes.map_err(|(option, value, why)| ConfigError::Value { option, value, why })?;
-    Ok(Arc::new(Scope::new(Prefixes { mode, ..prefixes })?))
 }
 
 /// One of several words.

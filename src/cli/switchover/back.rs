@@ -4,13 +4,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use super::{Common, show};
-use crate::cli::ask::is_confirmed;
+use crate::cli::ask::confirm;
 use crate::cli::report;
 use crate::client::aloud;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
-use crate::switchover::steps::{Done, Steps};
+use crate::switchover::steps::Steps;
 
 /// Keys that are shown of each kind; `--json` has all.
 const SHOWN: usize = 10;
@@ -29,38 +29,25 @@ pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
         folder,
     };
     let runtime = super::super::runtime()?;
-    let mut err = io::stderr();
-    let mut shown = |done: &Done| show(done, &mut err);
-    let mut steps = Steps::new(&mut shown);
-    let found = runtime.block_on(async {
-        {
-            let looking = Box::pin(options.look(args.dry_run, &mut steps));
-            aloud("comparing both clusters", looking).await
-        }
-    })?;
-    drop(steps);
-    describe(&found, &mut err).map_err(report::unwritten)?;
+    let mut show = show;
+    let found = {
+        let mut steps = Steps::new(&mut show);
+        let looking = Box::pin(options.look(args.dry_run, &mut steps));
+        runtime.block_on(aloud("comparing both clusters", looking))?
+    };
+    describe(&found, &mut io::stderr()).map_err(report::unwritten)?;
     if args.dry_run {
         return Ok(Exit::Ok);
     }
-    let question = "Make the old primary the standby of the new one?";
-    let is_agreed = args.yes || found.is_standby();
-    if !is_agreed && !is_confirmed(question)? {
-        let message = "nothing was overwritten; the old primary stays frozen";
-        return Err(Fatal::new(Exit::Failed, message));
+    if !args.yes && !found.is_standby() {
+        confirm(
+            "Make the old primary the standby of the new one?",
+            "nothing was overwritten; the old primary stays frozen",
+        )?;
     }
-    let mut shown = |done: &Done| show(done, &mut err);
-    let steps = Steps::new(&mut shown);
-    let report = runtime.block_on(async {
-        {
-            let rejoining = Box::pin(options.rejoin(found, steps));
-            aloud(
-                "bringing the old primary to what the new one has",
-                rejoining,
-            )
-            .await
-        }
-    })?;
+    let rejoining = Box::pin(options.rejoin(found, Steps::new(&mut show)));
+    let what = "bringing the old primary to what the new one has";
+    let report = runtime.block_on(aloud(what, rejoining))?;
     report::print(&report, args.json, print)?;
     Ok(Exit::Ok)
 }
