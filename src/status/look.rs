@@ -16,7 +16,10 @@ use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::RaftIndex;
-use crate::replica::{Checked, Proof, ReplicaView};
+use crate::learner::LearnerView;
+use crate::peer::stats::Channel;
+use crate::peer::{Stats, Transport};
+use crate::replica::{BatchView, Checked, Proof, ReplicaView};
 
 impl ProofPage {
     fn of(proof: &Proof, now: Instant) -> Option<Self> {
@@ -24,7 +27,7 @@ impl ProofPage {
             index: last.index.0,
             revision: last.revision.0,
             member: last.member.to_string(),
-            seconds_ago: now.saturating_duration_since(last.at).as_secs_f64(),
+            seconds_ago: age(last.at, now),
         })
     }
 }
@@ -35,7 +38,7 @@ impl CheckPage {
             keys: checked.keys,
             differed: checked.differed,
             left: checked.left,
-            seconds_ago: now.saturating_duration_since(finished).as_secs_f64(),
+            seconds_ago: age(finished, now),
         })
     }
 }
@@ -64,10 +67,8 @@ impl Page {
         let learner = board.learner.borrow().clone();
         let proof = board.proof.borrow().clone();
         let primary = proof.as_ref().and_then(|proof| proof.committed);
-        let age =
-            |at: Option<Instant>| at.map(|at| now.saturating_duration_since(at).as_secs_f64());
         let (name, waiting_for, halted) = parts(phase);
-        let last_heard_seconds = age(board.last_heard());
+        let last_heard_seconds = board.last_heard().map(|at| age(at, now));
         let tallies = apply.tallies.iter();
         let mut page = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -83,7 +84,7 @@ impl Page {
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
             certificates: board.protected.iter().map(CertificatesPage::of).collect(),
             unix_time: since_1970(SystemTime::now()),
-            uptime_seconds: age(Some(board.started)).unwrap_or_default(),
+            uptime_seconds: age(board.started, now),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
             standby_cluster_id: board.standby.borrow().map(|standby| standby.to_string()),
             primary_releases: joined.as_ref().map_or_else(Vec::new, releases),
@@ -129,7 +130,7 @@ impl Page {
         &mut self,
         board: &Board,
         proof: Option<&Proof>,
-        learner: &crate::learner::LearnerView,
+        learner: &LearnerView,
         now: Instant,
     ) {
         if self.source.is_raft() {
@@ -148,19 +149,18 @@ impl Page {
         &mut self,
         board: &Board,
         proof: Option<&Proof>,
-        learner: &crate::learner::LearnerView,
+        learner: &LearnerView,
         now: Instant,
     ) {
-        let age =
-            |at: Option<Instant>| at.map(|at| now.saturating_duration_since(at).as_secs_f64());
+        let age_now = |at: Option<Instant>| at.map(|at| age(at, now));
         let missing = board.committed().saturating_sub(self.raft.covered);
-        let ages = [learner.behind_since, learner.following_since].map(age);
+        let ages = [learner.behind_since, learner.following_since].map(age_now);
         self.judge(proof, missing, ages);
         // A standby that takes nothing keeps us silent, and a leader then says little.
         let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
         let is_told = self.raft.primary_index.is_some() || is_heard;
         let since = learner.behind_since.or(learner.last_heard);
-        self.weigh(&board.pace(), is_told.then_some(missing), age(since));
+        self.weigh(&board.pace(), is_told.then_some(missing), age_now(since));
     }
 
     /// Lets the commands in it be pasted.
@@ -177,8 +177,8 @@ impl Page {
     }
 }
 
-impl From<&crate::replica::BatchView> for BatchPage {
-    fn from(batch: &crate::replica::BatchView) -> Self {
+impl From<&BatchView> for BatchPage {
+    fn from(batch: &BatchView) -> Self {
         Self {
             entries: batch.entries,
             ops: batch.ops,
@@ -186,6 +186,11 @@ impl From<&crate::replica::BatchView> for BatchPage {
             txn_seconds: batch.took.as_secs_f64(),
         }
     }
+}
+
+/// Seconds from `at` to `now`.
+fn age(at: Instant, now: Instant) -> f64 {
+    now.saturating_duration_since(at).as_secs_f64()
 }
 
 /// Seconds since 1970.
@@ -218,7 +223,7 @@ fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
 
 fn raft(
     board: &Board,
-    learner: &crate::learner::LearnerView,
+    learner: &LearnerView,
     apply: &ReplicaView,
     primary: Option<RaftIndex>,
     last_heard_seconds: Option<f64>,
@@ -245,13 +250,10 @@ fn releases(joined: &super::Joined) -> Vec<String> {
     releases.iter().map(ToString::to_string).collect()
 }
 
-fn transport(
-    transport: Option<&crate::peer::Transport>,
-    learner: &crate::learner::LearnerView,
-) -> TransportPage {
-    let stats = transport.map(crate::peer::Transport::stats);
-    let value = |counter: fn(&crate::peer::Stats) -> u64| stats.map(counter).unwrap_or_default();
-    let received_bytes = crate::peer::stats::Channel::ALL
+fn transport(transport: Option<&Transport>, learner: &LearnerView) -> TransportPage {
+    let stats = transport.map(Transport::stats);
+    let value = |counter: fn(&Stats) -> u64| stats.map(counter).unwrap_or_default();
+    let received_bytes = Channel::ALL
         .into_iter()
         .map(|channel| {
             let bytes = stats.map_or(0, |stats| stats.bytes_received(channel));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::page::{LagPage, LossPage, Page};
+use super::page::{LossPage, Page};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 
@@ -71,6 +71,11 @@ impl SourcePage {
         }
     }
 
+    /// A figure for a metric; 0 if the source has none by this name.
+    pub(super) fn figure(&self, name: &str) -> f64 {
+        self.figures.get(name).map_or(0.0, |count| *count as f64)
+    }
+
     #[must_use]
     pub fn is_raft(&self) -> bool {
         self.name == RAFT
@@ -105,16 +110,11 @@ impl Page {
             late,
         ];
         self.not_in_sync = reasons.into_iter().flatten().next();
-        let seconds = match unknown {
-            None => behind.unwrap_or_default(),
-            Some(_) => behind
-                .or(self.raft.last_heard_seconds)
-                .unwrap_or(self.uptime_seconds),
-        };
+        let lag = self.lag_of(view.missing, behind, unknown);
         self.loss = match self.phase.as_str() {
             "streaming" | "halted" => LossPage {
-                entries: unknown.is_none().then_some(view.missing),
-                seconds: Some(seconds),
+                entries: lag.unknown.is_none().then_some(view.missing),
+                seconds: Some(lag.seconds),
                 ..LossPage::default()
             },
             _ => LossPage {
@@ -122,11 +122,7 @@ impl Page {
                 ..LossPage::default()
             },
         };
-        self.lag = Some(LagPage {
-            entries: view.missing.max(u64::from(unknown.is_some())),
-            seconds,
-            unknown,
-        });
+        self.lag = Some(lag);
     }
 
     fn why_not_following(&self, view: &SourceView) -> Option<String> {

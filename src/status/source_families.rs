@@ -35,10 +35,8 @@ pub(super) const SOURCE: &[Family] = &[
 ];
 
 fn of_watch(page: &Page, name: &str) -> f64 {
-    let figure = page
-        .source
-        .figures
-        .get(name)
-        .filter(|_| page.source.name == "watch");
-    figure.map_or(0.0, |count| *count as f64)
+    match page.source.name.as_str() {
+        "watch" => page.source.figure(name),
+        _ => 0.0,
+    }
 }

@@ -45,7 +45,17 @@ impl Page {
             self.not_ready = self.why_not_ready();
         }
         self.not_in_sync = self.why_not_in_sync(proof, missing, [behind, followed]);
-        self.lag = Some(match self.why_no_lag() {
+        self.lag = Some(self.lag_of(missing, behind, self.why_no_lag()));
+    }
+
+    /// `unknown`: why the lag cannot be told now.
+    pub(super) fn lag_of(
+        &self,
+        missing: u64,
+        behind: Option<f64>,
+        unknown: Option<String>,
+    ) -> LagPage {
+        match unknown {
             None => LagPage {
                 entries: missing,
                 seconds: behind.unwrap_or_default(),
@@ -59,7 +69,7 @@ impl Page {
                     .unwrap_or(self.uptime_seconds),
                 unknown: Some(why),
             },
-        });
+        }
     }
 
     /// How far the standby is behind, where that can be told.

@@ -130,77 +130,70 @@ impl Page {
     }
 }
 
-fn figure(page: &Page, name: &str) -> f64 {
-    page.source
-        .figures
-        .get(name)
-        .map_or(0.0, |count| *count as f64)
-}
-
 pub(super) const FAMILIES: &[Family] = &[
     metric(
         "shared_foreign_keys",
         "Keys in a shared scope that only other writers have.",
-        Computed(|page| figure(page, "foreign_keys")),
+        Computed(|page| page.source.figure("foreign_keys")),
     ),
     metric(
         "shared_shadowed_keys",
         "Keys of this stream in whose place another writer's key stands.",
-        Computed(|page| figure(page, "shadowed_keys")),
+        Computed(|page| page.source.figure("shadowed_keys")),
     ),
     metric(
         "zookeeper_zxid",
         "Highest zxid of the current session.",
-        Computed(|page| figure(page, "zxid")),
+        Computed(|page| page.source.figure("zxid")),
     ),
     metric(
         "zookeeper_nodes",
         "Nodes that exist and are copied.",
-        Computed(|page| figure(page, "nodes")),
+        Computed(|page| page.source.figure("nodes")),
     ),
     metric(
         "zookeeper_ephemeral_nodes",
         "The ephemeral ones among them.",
-        Computed(|page| figure(page, "ephemeral_nodes")),
+        Computed(|page| page.source.figure("ephemeral_nodes")),
     ),
     metric(
         "zookeeper_holding",
         "1 while deletions are held back.",
-        Computed(|page| figure(page, "holding")),
+        Computed(|page| page.source.figure("holding")),
     ),
     metric(
         "zookeeper_held_keys",
         "Keys whose deletion is held back.",
-        Computed(|page| figure(page, "held_keys")),
+        Computed(|page| page.source.figure("held_keys")),
     ),
     metric(
         "zookeeper_other_tree",
         "1 while ZooKeeper has an empty, another or an older tree than the one that was copied.",
-        Computed(|page| figure(page, "other_tree")),
+        Computed(|page| page.source.figure("other_tree")),
     ),
     metric(
         "zookeeper_unreadable_nodes",
         "Nodes whose ACL denies reading.",
-        Computed(|page| figure(page, "unreadable_nodes")),
+        Computed(|page| page.source.figure("unreadable_nodes")),
     ),
     metric(
         "zookeeper_oversized_nodes",
         "Nodes that are too large for the standby.",
-        Computed(|page| figure(page, "oversized_nodes")),
+        Computed(|page| page.source.figure("oversized_nodes")),
     ),
     metric(
         "zookeeper_reads_total",
         "Reads of a node's data or children.",
-        Computed(|page| figure(page, "reads")),
+        Computed(|page| page.source.figure("reads")),
     ),
     metric(
         "zookeeper_failures_total",
         "Lost connections, and failed attempts to connect.",
-        Computed(|page| figure(page, "failures")),
+        Computed(|page| page.source.figure("failures")),
     ),
     metric(
         "zookeeper_fixed_total",
         "Changes that a comparison found before an event did.",
-        Computed(|page| figure(page, "fixed")),
+        Computed(|page| page.source.figure("fixed")),
     ),
 ];
