@@ -83,6 +83,10 @@ impl<'a> Checklist<'a> {
         self.checks.push(check);
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.checks.len()
+    }
+
     pub(super) fn has_errors(&self) -> bool {
         self.checks.iter().any(Check::is_error)
     }

@@ -176,17 +176,17 @@ async fn check_limits(
     let standby = &config.standby;
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
     let (ours, silent) = Box::pin(asking).await;
-    let is_known = check_known("standby", &silent, report);
-    let is_roomy = check_room(&ours, used_bytes, report);
-    let takes_all = check_requests(config, primary, &ours, report).await;
-    let mut is_fine = is_known && is_roomy && takes_all;
+    let noted = report.count();
+    check_known("standby", &silent, report);
+    check_room(&ours, used_bytes, report);
+    check_requests(config, primary, &ours, report).await;
     if contact.txn_ops_max < TXN_OPS {
-        is_fine = false;
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
         report.warning("limits", found, Some(&remedy));
     }
-    if is_fine {
+    // The checks above note only warnings and errors.
+    if report.count() == noted && !ours.is_empty() {
         report.ok(
             "limits",
             "the standby has room for what the primary holds and takes",
@@ -195,27 +195,22 @@ async fn check_limits(
     Ok(())
 }
 
-fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) -> bool {
+fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) {
     if !silent.is_empty() {
         let names = silent.join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
         let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
         report.warning("limits", found, Some(&remedy));
     }
-    silent.is_empty()
 }
 
-fn check_room(
-    standby: &[RequestLimits],
-    used_bytes: Option<u64>,
-    report: &mut Checklist<'_>,
-) -> bool {
+fn check_room(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
     let least = standby.iter().min_by_key(|member| member.quota_bytes);
     let (Some(least), Some(used)) = (least, used_bytes) else {
-        return true;
+        return;
     };
     if used.saturating_add(used / 4) <= least.quota_bytes {
-        return true;
+        return;
     }
     let found = format!(
         "the primary's database holds {}, and {} of the standby has room for {}",
@@ -226,7 +221,6 @@ fn check_room(
     let quota = used.saturating_mul(2).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
     report.error("limits", found, Some(&remedy));
-    false
 }
 
 async fn check_requests(
@@ -234,22 +228,22 @@ async fn check_requests(
     primary: &SurveyedPrimary,
     standby: &[RequestLimits],
     report: &mut Checklist<'_>,
-) -> bool {
+) {
     let client = config.primary.as_ref();
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
     let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
     let (theirs, silent) = Box::pin(limits::of(&primary.members, endpoints, &session)).await;
-    let is_known = check_known("primary", &silent, report);
+    check_known("primary", &silent, report);
     let longest = theirs.iter().map(|member| member.request_bytes).max();
     let longest = longest.unwrap_or_else(|| primary.request_bytes_max());
     let Some(least) = standby.iter().min_by_key(|member| member.request_bytes) else {
-        return false;
+        return;
     };
     let enough = judge::enough(longest);
     let remedy = format!("start the standby's members with --max-request-bytes={enough}");
     let (longest_said, least_said) = (size(longest), size(least.request_bytes));
     match judge::fit(longest, least.request_bytes) {
-        Fit::All => return is_known,
+        Fit::All => {}
         Fit::AlmostAll => {
             let found = format!(
                 "the primary takes requests of {longest_said}, and member {:?} of the standby \
@@ -269,5 +263,4 @@ async fn check_requests(
             report.error("limits", found, Some(&remedy));
         }
     }
-    false
 }
