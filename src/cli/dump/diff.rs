@@ -57,23 +57,14 @@ fn compare_items(
             sides[side] = Some(item);
         }
     }
-    for ((kind, name), sides) in both {
-        match sides {
-            [Some(a), Some(b)] => {
-                if a != b {
-                    let [mut x, mut y] = [a.shown(show), b.shown(show)];
-                    let secrets_differ = a.secret != b.secret;
-                    keep_differing(&mut x, &mut y, |field| {
-                        field == "password" && secrets_differ
-                    });
-                    lines.print(kind, &name, [Some(x), Some(y)])?;
-                }
-            }
-            [a, b] => {
-                let sides = [a, b].map(|item| item.map(|item| item.shown(show)));
-                lines.print(kind, &name, sides)?;
-            }
+    for ((kind, name), [a, b]) in both {
+        if a == b {
+            continue;
         }
+        let secrets_differ = matches!((&a, &b), (Some(a), Some(b)) if a.secret != b.secret);
+        let mut sides = [a, b].map(|item| item.map(|item| item.shown(show)));
+        keep_differing(&mut sides, |field| field == "password" && secrets_differ);
+        lines.print(kind, &name, sides)?;
     }
     Ok(())
 }
@@ -99,14 +90,9 @@ fn compare_keys(
             continue;
         }
         let name = items::text(a.or(b).map_or(b"", |key| key.key));
-        let sides = [left.shown(a, show)?, right.shown(b, show)?];
-        match sides {
-            [Some(mut a), Some(mut b)] => {
-                keep_differing(&mut a, &mut b, |field| field == "value" && values_differ);
-                lines.print("key", &name, [Some(a), Some(b)])?;
-            }
-            sides => lines.print("key", &name, sides)?,
-        }
+        let mut sides = [left.shown(a, show)?, right.shown(b, show)?];
+        keep_differing(&mut sides, |field| field == "value" && values_differ);
+        lines.print("key", &name, sides)?;
     }
     Ok(())
 }
@@ -151,7 +137,10 @@ impl<'a> Side<'a> {
 
 /// Drops the fields that both have and that do not differ. `differs` tells of those that are not
 /// shown as they are.
-fn keep_differing(a: &mut Fields, b: &mut Fields, differs: impl Fn(&str) -> bool) {
+fn keep_differing(sides: &mut [Option<Fields>; 2], differs: impl Fn(&str) -> bool) {
+    let [Some(a), Some(b)] = sides else {
+        return;
+    };
     a.retain(|field, value| {
         let is_equal = b.get(field) == Some(&*value) && !differs(field);
         if is_equal {
