@@ -35,6 +35,8 @@ pub struct Undetermined {
     pub last: RaftIndex,
 }
 
+type ReadEntry = Result<CommittedEntry, RecoveryError>;
+
 /// Entries to read from one directory.
 struct LogSpan<'a> {
     dir: &'a MemberDir,
@@ -229,8 +231,7 @@ impl Recovery {
     pub fn after(
         &self,
         checkpoint: &Checkpoint,
-    ) -> Result<impl Iterator<Item = Result<CommittedEntry, RecoveryError>> + use<'_>, RecoveryError>
-    {
+    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
         let dir = self.source();
         let (index, ours) = (checkpoint.index, checkpoint.term);
         if checkpoint.primary != self.cluster() {
