@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::client::codec::{Aspect, Read, ReadOutcome};
 
-const FIRST_READS: usize = 50;
-const READS_MAX: usize = 500;
-/// A list of children counts as so many reads, since its size is unknown.
-const LIST_WEIGHT: usize = 10;
+/// The server builds a reply in memory and sets no limit itself, and any node may have 1 MiB.
+const READS_MAX: usize = 32;
+/// A list of children counts as so many reads, since it may be larger than that.
+const LIST_WEIGHT: usize = 4;
 /// The batches of two walks must fit the server's `jute.maxbuffer` of 1 MiB together.
 const PATH_BYTES_MAX: usize = 256 << 10;
-/// The server builds a reply in memory, and sets no limit itself.
+/// The size of replies that is aimed at, once nodes are seen to be large.
 const REPLY_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Walk {
     pub(super) fn of(paths: impl IntoIterator<Item = Bytes>) -> Self {
         Self {
             due: paths.into_iter().map(|path| (Aspect::Data, path)).collect(),
-            reads_max: FIRST_READS,
+            reads_max: READS_MAX,
         }
     }
 
@@ -65,8 +65,23 @@ impl Walk {
             ReadOutcome::Children(_) | ReadOutcome::Missing | ReadOutcome::Denied => 0,
         });
         if let Some(average) = sizes.sum::<usize>().checked_div(outcomes.len()) {
-            let tried = self.reads_max.max(4 * outcomes.len()).min(READS_MAX);
-            self.reads_max = (REPLY_BYTES / average.max(1)).clamp(1, tried);
+            self.reads_max = (REPLY_BYTES / average.max(1)).clamp(1, READS_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_nodes_say_nothing_about_the_next_ones() {
+        let mut walk = Walk::of((0..10_000).map(|number| Bytes::from(format!("/{number}"))));
+        while !walk.is_empty() {
+            let batch = walk.next_batch();
+            assert!((1..=32).contains(&batch.len()), "{}", batch.len());
+            let outcomes: Vec<_> = batch.iter().map(|_| ReadOutcome::Missing).collect();
+            walk.adapt(&outcomes);
         }
     }
 }
