@@ -49,6 +49,12 @@ impl Book {
         due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
 
+    /// False also if the primary has granted that id again since, with another TTL.
+    fn has(&self, lease: LeaseId, ttl: i64) -> bool {
+        let kept = self.0.get(&lease);
+        kept.is_some_and(|kept| kept.ttl.as_secs() == ttl.unsigned_abs())
+    }
+
     fn note(&mut self, lease: LeaseId, ttl: i64, at: Option<Instant>) {
         let ttl = Duration::from_secs(ttl.unsigned_abs());
         self.0.insert(lease, Renewed { ttl, at });
@@ -118,11 +124,9 @@ impl Kept {
         let strange: Vec<LeaseId> = {
             let mut book = self.book();
             book.0.retain(|lease, _| there.contains(lease));
-            let strange = wanted.keys().filter(|id| there.contains(id));
-            strange
-                .filter(|id| !book.0.contains_key(id))
-                .copied()
-                .collect()
+            let known = wanted.iter().filter(|(id, _)| there.contains(id));
+            let strange = known.filter(|(id, ttl)| !book.has(**id, **ttl));
+            strange.map(|(id, _)| *id).collect()
         };
         for lease in self.judge(standby, wanted, &strange).await? {
             there.remove(&lease);
@@ -153,8 +157,8 @@ impl Kept {
         Ok(is_complete.then_some(there))
     }
 
-    /// Looks at leases that another client granted under the ids of the primary's. One without keys
-    /// and with another TTL is that of an older version, and ended. One with keys is shared with
+    /// Looks at other leases under the ids of the primary's. One without keys and with another TTL
+    /// is an earlier grant or that of an older version, and ended. One with keys is shared with
     /// clients of another stream, who chose the same id. Returns those that have ended.
     async fn judge<S: Leases>(
         &self,

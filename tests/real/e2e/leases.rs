@@ -11,7 +11,7 @@ use etcd_client::{
 };
 
 use crate::harness::{
-    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, wait_in_sync,
+    Cluster, Syncer, Version, assert_same_leases, attach, cases, eventually, halfway, wait_in_sync,
     wait_same,
 };
 
@@ -368,5 +368,23 @@ async fn a_compaction_is_left_out_if_told_to() -> Result<()> {
     ensure!(status["revision"]["standby_compact"] == 0, "{status}");
     let old = Some(GetOptions::new().with_revision(3));
     standby.kv_client().get("c/0", old).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
+    grant(&pair.client, 7, 100).await?;
+    put(&pair.client, "first", 0).await?;
+    let urls = pair.primary.client_endpoints().join(",");
+    let args = ["--yes", "--primary-endpoints", &urls];
+    let switching = halfway("switch", &pair.standby, &args, "granted 1 lease").await?;
+    revoke(&pair.client, 7).await?;
+    grant(&pair.client, 7, TTL).await?;
+    put(&pair.client, "k", 7).await?;
+    let (is_done, said) = switching.finish().await?;
+    ensure!(is_done, "{said}");
+    let mut moved = pair.standby.client().await?;
+    assert_eq!(moved.lease_time_to_live(7, None).await?.granted_ttl(), TTL);
     Ok(())
 }
