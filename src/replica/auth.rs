@@ -23,7 +23,9 @@ use tokio::time::Instant;
 use super::standby::{Auth, Failure, read_store};
 use super::writer::WriteError;
 use crate::etcd::backoff::Backoff;
-use crate::pipeline::plan::auth::{Access, AuthCall, Given, Shortfall, Store, Terms, reconcile};
+use crate::pipeline::plan::auth::{
+    Access, AuthCall, Given, ROOT, Shortfall, Store, Terms, reconcile,
+};
 use crate::pipeline::resolve::{AuthState, DigestKey};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -173,6 +175,11 @@ impl Reconciler {
             }
             None => read(standby).await?,
         };
+        // Other unknown users are deleted and added again. For root that would take disabling auth.
+        if store.enabled && wanted.is_enabled() && !self.given.knows(ROOT) {
+            let may_log_in = standby.root_takes_password().await.map_err(unread)?;
+            self.given.adopt(ROOT, may_log_in);
+        }
         let mut plan = reconcile(wanted, &self.given, &store, &terms);
         if plan.calls.contains(&AuthCall::Enable) && !is_fresh {
             is_fresh = true;

@@ -150,6 +150,10 @@ impl Auth for Both {
         self.users.takes_hashes().await
     }
 
+    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+        self.users.root_takes_password().await
+    }
+
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
         self.users.users().await
     }

@@ -113,6 +113,15 @@ impl Auth for FakeAuth {
         self.ask(|model| model.takes_hashes)
     }
 
+    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+        self.ask(|model| {
+            model
+                .users
+                .get("root")
+                .is_none_or(|root| root.word.is_some())
+        })
+    }
+
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
         self.ask(|model| model.users.keys().cloned().collect())
     }

@@ -352,10 +352,23 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         bench.lets_in("root", WORD).await? == Some(false),
         "it has another one"
     );
+    ensure!(
+        standby.root_takes_password().await?,
+        "it was added with one"
+    );
     all_done(&mut standby, &[AuthCall::Disable]).await?;
     ensure!(!standby.is_auth_enabled().await?, "disabled");
     // The token of before does no harm.
-    all_done(&mut standby, &[delete("root"), AuthCall::Disable]).await
+    all_done(&mut standby, &[delete("root"), AuthCall::Disable]).await?;
+    let without = add("root", FirstPassword::Nothing);
+    for call in [without, grant("root", "root"), AuthCall::Enable] {
+        all_done(&mut standby, &[call]).await?;
+    }
+    ensure!(
+        !standby.root_takes_password().await?,
+        "it was added without"
+    );
+    all_done(&mut standby, &[AuthCall::Disable]).await
 }
 
 /// Several at a time, and each answer at its place.

@@ -514,6 +514,8 @@ async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
         .await?;
     world.same("resynced").await?;
     ensure!(!world.syncer.installations()?.is_empty(), "none installed");
+    let log = world.syncer.log()?;
+    ensure!(!log.contains("disabled auth on the standby"), "{log}");
     for _ in 0..2 {
         world.lets_in("root", ROOT_WORD, true).await?;
         world.lets_in("alice", "alice-2", true).await?;

@@ -45,6 +45,22 @@ impl Given {
         )
     }
 
+    /// True if the user was made or adopted by this stream.
+    #[must_use]
+    pub fn knows(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Takes over a user that is there already. Its password is set anew.
+    pub fn adopt(&mut self, name: &str, may_log_in: bool) {
+        let password = StandbyPassword::Unsure;
+        let told = Told {
+            may_log_in,
+            password,
+        };
+        self.0.insert(name.to_owned(), told);
+    }
+
     /// Notes a call that was done.
     pub fn note(&mut self, call: &AuthCall) {
         match call {

@@ -12,7 +12,7 @@ use super::Etcd;
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::session::{Connection, LoginOutcome};
-use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
+use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::resolve::Permission;
 use crate::replica::standby::{Auth, Failure, Standby as _};
 
@@ -25,6 +25,19 @@ const QUESTIONS_AT_A_TIME: usize = 32;
 /// Each new user keeps one processor of the standby busy with a hash for some 60 ms.
 const HASHES_AT_A_TIME: usize = 4;
 
+impl Etcd {
+    /// A login that is meant to fail, for the reason that etcd gives.
+    async fn log_in_without_password(&self, name: &str) -> Result<(), Failure> {
+        let request = etcdpb::AuthenticateRequest {
+            name: name.to_owned(),
+            ..etcdpb::AuthenticateRequest::default()
+        };
+        let asked: Result<etcdpb::AuthenticateResponse, _> =
+            self.cluster.send(AUTHENTICATE, &request).await;
+        asked.map(drop)
+    }
+}
+
 impl Auth for Etcd {
     /// By a login: `AuthStatus` would end members of 3.4 during their upgrade.
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
@@ -32,19 +45,21 @@ impl Auth for Etcd {
             let connection = self.cluster.connection().await?;
             return Ok(self.cluster.log_in(&connection).await? == LoginOutcome::Done);
         }
-        let nobody = etcdpb::AuthenticateRequest {
-            name: "-".to_owned(),
-            ..etcdpb::AuthenticateRequest::default()
-        };
-        let asked: Result<etcdpb::AuthenticateResponse, _> =
-            self.cluster.send(AUTHENTICATE, &nobody).await;
-        match asked {
-            Ok(_) => Ok(true),
+        match self.log_in_without_password("-").await {
             Err(Failure::Refused(what)) if what.contains("authentication is not enabled") => {
                 Ok(false)
             }
             Err(Failure::Refused(what)) if what.contains("authentication failed") => Ok(true),
-            Err(other) => Err(other),
+            asked => asked.map(|()| true),
+        }
+    }
+
+    async fn root_takes_password(&mut self) -> Result<bool, Failure> {
+        match self.log_in_without_password(ROOT).await {
+            Err(Failure::Refused(what)) if what.contains("authentication failed") => {
+                Ok(!what.contains("no password user"))
+            }
+            asked => asked.map(|()| true),
         }
     }
 
