@@ -120,9 +120,16 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         played.with_context(|| syncer.log().unwrap_or_default())?;
         let (ours, theirs) = (primary.client().await?, standby.client().await?);
         // A comparison leaves the standby a few revisions ahead.
-        while revision(&ours).await? < revision(&theirs).await? {
-            put_last(&ours).await?;
-        }
+        // On its way back it passes the primary's number with older keys, so it must be in sync.
+        eventually("the primary's revision", SOON, async || {
+            for _ in 0..5 {
+                put_last(&ours).await?;
+            }
+            wait_in_sync(&mut syncer, &primary).await?;
+            ensure!(revision(&ours).await? == revision(&theirs).await?);
+            Ok(())
+        })
+        .await?;
         let (revision, keys, copies) = at_one_revision(&ours, &theirs, SOON).await?;
         let (later, copied) = (merged(&keys, &copies)?.len(), syncer.installations()?.len());
         println!(
