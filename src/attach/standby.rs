@@ -50,6 +50,9 @@ pub(super) async fn check(
         return;
     }
     let found = match &contact.checkpoint {
+        None if config.replica.scope.is_shared() => {
+            "has no such stream yet; its keys and users stay"
+        }
         None => "is empty, and ours to write",
         Some(checkpoint) => &format!(
             "holds this primary up to index {}, and the stream goes on from there",

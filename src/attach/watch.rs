@@ -9,7 +9,7 @@ use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved::checkpoint_key;
 use crate::replica::following;
-use crate::watch::{self, NOT_ROOT};
+use crate::watch::{self, NOT_ROOT, NOT_SHARED};
 
 /// All checks for a watch; `show` hears each at once.
 pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
@@ -36,6 +36,7 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
         None => report.ok("keys", "all can be read"),
     }
     match cluster.must_be_root().await {
+        _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
         Err(fatal) if fatal.message.contains("permission denied") => {
             report.warning("users", NOT_ROOT, None)

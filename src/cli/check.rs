@@ -94,7 +94,9 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         return of_zookeeper(args);
     }
     if args.take {
-        return Err(usage("--take needs --zookeeper-servers"));
+        return Err(usage(
+            "--take needs --zookeeper-servers. A shared stream from etcd writes its own key once you delete the other writer's",
+        ));
     }
     let missing = "--primary-endpoints is missing, or --zookeeper-servers";
     let primary = args.primary.required(args.standby.min_version(), missing)?;
@@ -193,7 +195,9 @@ fn print(report: &CheckReport, out: &mut impl Write) -> io::Result<()> {
         "run `etcd-syncer resync`, and start the syncer again: it compares a snapshot of the primary \
          with the standby, and writes what differs"
     } else if report.repaired.is_some() {
-        "what is left needs the primary's values: start the syncer with --primary-endpoints"
+        "what is left needs the primary's values: start the syncer with --primary-endpoints. If it has \
+         them or none runs, the primary may have been restored from a backup: promote the standby, or \
+         give its later writes up with `etcd-syncer resync`"
     } else {
         "mend it with --repair"
     };

@@ -16,7 +16,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::DrillSite;
 use crate::switchover::steps::Done;
-use crate::switchover::{self, Assessment, Clusters, Course, Forecast, Remains};
+use crate::switchover::{self, Assessment, Caveat, Clusters, Course, Forecast, Remains};
 
 /// What both need to know.
 #[derive(Debug, clap::Args)]
@@ -240,6 +240,10 @@ async fn forecast(
     course: Option<Course>,
 ) -> Result<Forecast, Fatal> {
     let mut err = io::stderr();
+    let caveats = Box::pin(switchover::caveats(clusters, known, course.is_some())).await?;
+    for Caveat { subject, text } in &caveats {
+        writeln!(err, "{subject:<8} {text}").map_err(unwritten)?;
+    }
     let clients = match course {
         _ if known.promotion.is_some() => None,
         Some(course) => {
@@ -251,7 +255,7 @@ async fn forecast(
             Some(clients)
         }
         None => {
-            describe_missing(known, &clusters.remains, &mut err).map_err(unwritten)?;
+            describe_missing(known, clusters, &mut err).map_err(unwritten)?;
             Some(switchover::clients_after_loss(clusters, known).await?)
         }
     };
@@ -267,6 +271,7 @@ async fn forecast(
         clients,
         missing_at_least: known.missing().filter(|_| course.is_none()),
         missing_about: known.backlog().filter(|_| course.is_none()),
+        caveats,
     })
 }
 

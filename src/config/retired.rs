@@ -29,6 +29,7 @@ const ALL: &[Retired] = &[
     Retired::of_zk2etcd("leader-elect", "replicas always share a lock in etcd"),
     Retired::of_diff("max-round", READ_AGAIN),
     Retired::of_diff("round-interval", READ_AGAIN),
+    Retired::of_diff("fullsync-interval", "it compares once"),
     Retired::of_diff("log-level", NO_LOG),
     Retired::of_diff("enable-event-log", NO_LOG),
 ];

@@ -43,6 +43,13 @@ impl Reached {
         self.options("primary-") + &self.login("primary-")
     }
 
+    /// The options that name a stream in this standby.
+    #[must_use]
+    pub fn as_standby(&self, stream: &str) -> String {
+        let (options, login) = (self.options("standby-"), self.login("standby-"));
+        format!("{options} --stream={stream}{login}")
+    }
+
     /// The command that adds the learner of a stream.
     #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> String {
@@ -117,11 +124,6 @@ impl Commands {
     /// `url` is the learner's peer URL.
     #[must_use]
     pub fn new(standby: &Reached, primary: &Reached, stream: &str, url: &str) -> Self {
-        let options = format!(
-            "{} --stream={stream}{}",
-            standby.options("standby-"),
-            standby.login("standby-")
-        );
         let known = |reached: &Reached| match reached.endpoints.is_empty() {
             true => "etcdctl".to_owned(),
             false => reached.etcdctl(),
@@ -131,7 +133,7 @@ impl Commands {
             standby: known(standby),
             add: format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={url}"),
             primary: etcdctl,
-            stream: options,
+            stream: standby.as_standby(stream),
         }
     }
 

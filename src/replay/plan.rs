@@ -39,7 +39,9 @@ impl ReplayPlan {
         let database = source.database(options)?;
         if held.is_watched() && !held.is_by_content() {
             let database = database.filter(|database| database.contents.revision >= held.revision);
-            return Self::installing(source, &database.ok_or_else(|| watched(held))?, held);
+            let database = database.ok_or_else(|| watched(held))?;
+            check_history(&database, held)?;
+            return Self::installing(source, &database, held);
         }
         // Only a database can repair a standby that is between two states.
         let is_between = held.phase != Phase::Streaming;
@@ -101,6 +103,26 @@ impl ReplayPlan {
             checkpoint: held.clone(),
         })
     }
+}
+
+/// The keys alone may not tell: a compaction hides that the database never had the standby's.
+fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fatal> {
+    let Contents { raft, revision, .. } = &database.contents;
+    // Before 3.5 a database does not note every entry.
+    let is_other = match raft.term {
+        Some(_) => held.is_other_history(raft.index, *revision),
+        None => held.is_disowned(),
+    };
+    if !is_other {
+        return Ok(());
+    }
+    let message = format!(
+        "the primary was restored from a backup, and {} may be of that history. The standby may hold \
+         the only copy of later writes: go without the files, or give those writes up with \
+         `etcd-syncer resync`",
+        database.path.display()
+    );
+    Err(Fatal::new(Exit::CannotResume, message))
 }
 
 fn watched(held: &Checkpoint) -> Fatal {

@@ -399,6 +399,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     .follow
                     .send_modify(|view| view.compacted = revision);
             }
+            Err(failure) if failure.is_denied() => {
+                self.compacted = to;
+                tracing::warn!(error = %failure, "the standby is not compacted, and grows");
+            }
             Err(failure) => {
                 tracing::debug!(error = %failure, revision, "compaction of the standby failed");
             }

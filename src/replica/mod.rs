@@ -85,7 +85,9 @@ pub use end::End;
 pub use follow::Input;
 pub use kept::Kept;
 pub use metrics::Metrics;
-pub use promotion::{Attached, Promoting, RAISED_MAX, promoted_user, take_user_back};
+pub use promotion::{
+    Attached, Promoting, RAISED_MAX, is_replaceable, promoted_user, take_user_back,
+};
 pub use proof::{Agreement, Difference, Proof, RevisionHistory};
 pub use record::{following, read_record};
 pub use recorded::{RecordedState, known, state_at};

@@ -111,6 +111,8 @@ pub struct Proof {
     /// The highest index that a member named as committed; none while no member answers.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
+    /// False until the first round has ended.
+    pub has_asked: bool,
 }
 
 /// As often must a member say that it differs.
@@ -127,6 +129,7 @@ impl Proof {
         (history, held): (&RevisionHistory, RaftIndex),
         readings: &[Reading],
     ) {
+        self.has_asked = true;
         let figures = readings.iter().map(|reading| reading.second);
         self.committed = figures.map(|f| f.committed.max(f.applied)).max();
         if readings.is_empty() {

@@ -205,6 +205,7 @@ impl Page {
         }
         let durable = self.raft.durable;
         Some(match proof.committed {
+            None if !proof.has_asked => "the primary's revision is not compared yet".to_owned(),
             None => "no member of the primary answers at --primary-endpoints, so its revision \
                      cannot be compared: if the primary is lost, see `etcd-syncer promote`; if not, check \
                      these URLs, and --primary-user if it has auth enabled"
@@ -400,6 +401,12 @@ mod tests {
         );
         assert_eq!(
             say(Some(Proof::default())),
+            "no: the primary's revision is not compared yet"
+        );
+        let mut unanswered = Proof::default();
+        unanswered.has_asked = true;
+        assert_eq!(
+            say(Some(unanswered)),
             "no: no member of the primary answers at --primary-endpoints, so its revision cannot be \
              compared: if the primary is lost, see `etcd-syncer promote`; if not, check these URLs, and \
              --primary-user if it has auth enabled"

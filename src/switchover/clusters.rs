@@ -161,6 +161,15 @@ impl Clusters {
         format!("`{etcdctl} alarm disarm` lets the primary take writes again")
     }
 
+    /// The command, in backticks, that installs the snapshot which a syncer has left.
+    #[must_use]
+    pub fn replay_unfinished(&self, primary: ClusterId) -> String {
+        let standby = self.standby.reached.as_standby(&self.stream);
+        format!(
+            "`etcd-syncer replay --snapshot unfinished.db --primary-cluster-id {primary} {standby}`"
+        )
+    }
+
     pub(super) async fn record(
         &self,
         standby: &mut Etcd,

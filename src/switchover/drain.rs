@@ -99,8 +99,7 @@ fn survivor<'a>(
 ) -> Option<(&'a str, &'a Status)> {
     let (endpoint, status) = known.primary.furthest()?;
     // Users and leases change without a revision, and a watch has them as of its last poll.
-    let may_lack_polls =
-        held.is_watched() && !held.is_disowned() && status.ahead_of(held) == Some(0);
+    let may_lack_polls = held.is_watched() && status.ahead_of(held) == Some(0);
     // One that takes writes is ahead all the time, and an operator who forces a promotion knows it.
     if clusters.remains.accepts_loss || (known.primary.takes_writes() && !may_lack_polls) {
         return None;

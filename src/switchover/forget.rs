@@ -9,8 +9,8 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::AuthCall;
 use crate::pipeline::reserved;
-use crate::replica::promoted_user;
 use crate::replica::standby::{Auth as _, Etcd, Guard};
+use crate::replica::{is_replaceable, promoted_user};
 
 /// Removes the stream's records and our user. Without them the old primary cannot become a standby
 /// by receiving only the differences.
@@ -92,7 +92,7 @@ async fn remove_user(
     let Some(name) = name else {
         return Ok(());
     };
-    if !standby.is_auth_enabled().await? {
+    if !is_replaceable(standby, name).await? {
         return Ok(());
     }
     let remove = AuthCall::DeleteUser {

@@ -1,5 +1,6 @@
 //! The facts that a promotion starts from. Pure, except for asking whether the standby has room.
 
+use super::clusters::Clusters;
 use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
@@ -55,7 +56,12 @@ pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
     (held.frozen.is_none() && held.backlog > RIDING_MAX as u64).then_some(held.backlog)
 }
 
-/// The warning for such a standby if it is promoted anyway.
+/// For a checkpoint that [is disowned](Checkpoint::is_disowned), or beyond the primary.
+pub(super) const OTHER_HISTORY: &str = "the primary has another history than the standby, as after a \
+    restore from a backup. The standby may hold the only copy of later writes: promote it, or give \
+    them up with `etcd-syncer resync`";
+
+/// The warning for a standby between two states of the primary, if it is promoted anyway.
 pub(super) const BETWEEN_STATES: &str =
     "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
 
@@ -74,15 +80,16 @@ pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> 
     Err(Fatal::new(Exit::StandbyRefuses, message))
 }
 
-pub(super) fn half_installed(checkpoint: &Checkpoint, stream: &str) -> Fatal {
+pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
     let message = format!(
         "the standby is between two states of the primary (index {}): a snapshot is half installed. \
          Finish it with a running syncer, or with what is left of the primary: name members that \
          answer with --primary-endpoints, or disks of members that do not with --data-dir (stream \
-         {stream:?}). If the --data-dir of a syncer has unfinished.db, run there `etcd-syncer replay \
-         --snapshot unfinished.db --primary-cluster-id {}` (etcd 3.5 or later). If nothing is left, \
-         --accept-loss promotes the standby as it is",
-        checkpoint.index, checkpoint.primary
+         {:?}). If the --data-dir of a syncer has unfinished.db, run there {} (etcd 3.5 or later). If \
+         nothing is left, --accept-loss promotes the standby as it is",
+        checkpoint.index,
+        clusters.stream,
+        clusters.replay_unfinished(checkpoint.primary)
     );
     Fatal::new(Exit::CannotResume, message)
 }

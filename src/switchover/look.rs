@@ -7,6 +7,7 @@ use super::still;
 use super::survey::Survey;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
+use crate::replica::standby::{Etcd, Standby as _};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
 pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
@@ -34,8 +35,21 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     check(clusters, &known, will_be_whole)?;
     if known.promotion.is_none() {
         check_room(&mut standby).await?;
+        check_may_compact(&mut standby).await?;
     }
     Ok(known)
+}
+
+/// Newer releases let only role root compact, which a promotion does after the fence.
+async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
+    // A user with the right is refused, too: this revision is in the future.
+    match standby.compact(i64::MAX).await {
+        Err(failure) if failure.is_denied() => {
+            let message = format!("a promotion compacts the standby: {failure}");
+            Err(Fatal::new(Exit::StandbyRefuses, message))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Fails if the standby was emptied, held more before, and nothing is there that completes it.
@@ -73,7 +87,7 @@ fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result
         return Ok(());
     }
     if !will_be_whole && !clusters.remains.accepts_loss {
-        return Err(half_installed(&known.checkpoint, &clusters.stream));
+        return Err(half_installed(&known.checkpoint, clusters));
     }
     if known.primary.takes_writes() && !clusters.force {
         let message = "the primary takes writes: clients would write to both clusters. Stop its \

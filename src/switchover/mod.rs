@@ -6,6 +6,7 @@
 mod abort;
 mod advice;
 pub mod back;
+mod caveats;
 pub mod check;
 mod clusters;
 mod drain;
@@ -32,6 +33,7 @@ mod watched;
 
 pub use abort::call_off;
 pub use advice::Advice;
+pub use caveats::{Caveat, caveats};
 pub use clusters::{Clusters, Remains};
 pub use drill::drill;
 pub use fetch::fetch_target;

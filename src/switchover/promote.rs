@@ -156,7 +156,7 @@ pub(super) async fn take(
     let replica = aloud("loading the ledger", loading).await?;
     if !replica.checkpoint().is_whole() {
         if !clusters.remains.accepts_loss {
-            return Err(half_installed(replica.checkpoint(), &clusters.stream));
+            return Err(half_installed(replica.checkpoint(), clusters));
         }
         steps.done(BETWEEN_STATES.to_owned());
     }

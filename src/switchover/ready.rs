@@ -8,7 +8,7 @@ use etcd_client::AlarmType;
 
 use super::advice::Advice;
 use super::clusters::Clusters;
-use super::known::Assessment;
+use super::known::{Assessment, OTHER_HISTORY};
 use super::promote::raise_index;
 use super::steps::Steps;
 use super::stream::Goal;
@@ -60,6 +60,9 @@ pub enum Course {
 pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<Course, Fatal> {
     if known.promotion.is_some() {
         return Ok(Course::Exact);
+    }
+    if known.checkpoint.is_disowned() {
+        return Err(Fatal::new(Exit::Failed, OTHER_HISTORY));
     }
     let primary = clusters.connect().await?;
     primary.must_be_root().await.map_err(|error| {

@@ -1,6 +1,7 @@
 //! The report of a promotion. Pure.
 
 use super::advice::Advice;
+use super::caveats::Caveat;
 use super::steps::Done;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
@@ -49,4 +50,5 @@ pub struct Forecast {
     pub clients: Option<Advice>,
     pub missing_at_least: Option<u64>,
     pub missing_about: Option<u64>,
+    pub caveats: Vec<Caveat>,
 }

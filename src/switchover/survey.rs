@@ -14,7 +14,7 @@ use futures_util::future;
 use super::frozen::stopped_by;
 use crate::client::{Cluster, Failure, Members, Role};
 use crate::config::Client;
-use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
@@ -43,10 +43,15 @@ pub struct Status {
 }
 
 impl Status {
-    /// Entries that the member has after a checkpoint; none if it is behind. For a watch only those
-    /// with a revision can be counted.
+    pub(super) fn is_of_other_history(&self, held: &Checkpoint) -> bool {
+        held.is_other_history(self.index, Revision(self.revision))
+    }
+
+    /// Entries that the member has after a checkpoint; none if it is behind, or of another history.
+    /// For a watch only those with a revision can be counted.
     pub(super) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
         match held.is_watched() {
+            _ if self.is_of_other_history(held) => None,
             true => u64::try_from(self.revision - held.revision.0).ok(),
             false => self.index.0.checked_sub(held.index.0),
         }

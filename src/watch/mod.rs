@@ -33,4 +33,4 @@ pub use mirror::{Mirror, adopt, in_parts, next_update};
 pub use primary::WatchedPrimary;
 pub use progress::{Poll, Progress};
 pub use reader::Reader;
-pub use users::{NOT_ROOT, Users, users_change};
+pub use users::{NOT_ROOT, NOT_SHARED, Users, users_change};

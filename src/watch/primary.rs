@@ -49,8 +49,8 @@ impl WatchedPrimary {
         let range = found.map_err(|failure| match failure.is_denied() {
             true => Interruption::Refused(format!(
                 "user {:?} may not read one range around all keys in scope ({}): give one of its roles the right to \
-                 read all keys, or name one prefix that it may read with --include-prefix, and run a \
-                 stream for each",
+                 read all keys. Or do without a seed, name one prefix that it may read with --include-prefix, \
+                 and run a stream for each",
                 client.user,
                 scope.prefixes()
             )),

@@ -20,6 +20,7 @@ use crate::snapshot::{self, bbolt::PageSource as _};
 
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
     enable auth on the standby: give --primary-user role root";
+pub const NOT_SHARED: &str = "are not copied by a shared stream";
 /// Matches no hash, so the standby reports the user as one who cannot log in.
 const UNREAD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);

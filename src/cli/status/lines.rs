@@ -173,6 +173,9 @@ fn replicas(page: &Page) -> String {
 /// The standby's revisions, and their meaning for clients that are moved.
 fn revisions(page: &Page) -> String {
     let revision = &page.revision;
+    if revision.standby == 0 {
+        return "revisions not known yet".to_owned();
+    }
     if !revision.is_aligned {
         return "with revisions of its own: clients read anew when they are moved".to_owned();
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::etcd::plural::counted;
 use crate::replica::unix_now;
-use crate::switchover::{Assessment, PromotionReport, Remains, SurveyAnswer};
+use crate::switchover::{Assessment, Clusters, PromotionReport, SurveyAnswer};
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
@@ -61,9 +61,10 @@ pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<(
 /// Describes the entries that the standby lacks, and whether they are recovered or lost.
 pub(super) fn describe_missing(
     known: &Assessment,
-    remains: &Remains,
+    clusters: &Clusters,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    let remains = &clusters.remains;
     if known.promotion.is_some() || known.checkpoint.frozen.is_some() {
         return Ok(());
     }
@@ -73,14 +74,7 @@ pub(super) fn describe_missing(
             "disks    what the standby lacks of them is brought over first"
         )?;
     }
-    if known.checkpoint.is_watched() {
-        writeln!(
-            out,
-            "users    as of the watch's last poll, unless a member gives a snapshot. If the watch \
-             lacked role root, THE STANDBY OPENS WITHOUT THE PRIMARY'S USERS AND AUTH"
-        )?;
-    }
-    describe_backlog(known, out)?;
+    describe_backlog(known, clusters, out)?;
     let keeps_out = |answer: &SurveyAnswer| answer.status.is_none();
     let mut answers = known.primary.members.iter().map(|(_, answer)| answer);
     match known.missing() {
@@ -115,7 +109,11 @@ pub(super) fn describe_missing(
     }
 }
 
-fn describe_backlog(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
+fn describe_backlog(
+    known: &Assessment,
+    clusters: &Clusters,
+    out: &mut impl Write,
+) -> io::Result<()> {
     if let Some(backlog) = known.backlog() {
         writeln!(
             out,
@@ -126,9 +124,8 @@ fn describe_backlog(known: &Assessment, out: &mut impl Write) -> io::Result<()> 
             writeln!(
                 out,
                 "snapshot if the syncer has ended or restarted, and the primary was etcd 3.5 or \
-                 later, first run this in the syncer's --data-dir: \
-                 `etcd-syncer replay --snapshot unfinished.db --primary-cluster-id {}`",
-                known.checkpoint.primary
+                 later, first run this in the syncer's --data-dir: {}",
+                clusters.replay_unfinished(known.checkpoint.primary)
             )?;
         }
     }
@@ -189,8 +186,8 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
     if report.is_open_to_anybody {
         writeln!(
             out,
-            "WARNING: ANYBODY CAN WRITE. The primary had auth enabled, and this cluster has no password \
-             of root: `etcdctl user passwd root`, then `etcdctl auth enable`"
+            "WARNING: ANYBODY CAN WRITE. The primary had auth enabled, and this cluster has not. \
+             Create the users that it lacks, root among them; then `etcdctl user passwd root` and `etcdctl auth enable`"
         )?;
     }
     let locked_out = report.users_without_password.iter();

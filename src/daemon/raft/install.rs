@@ -33,7 +33,7 @@ impl App {
                            --primary-endpoints, so that a snapshot tells its place in the raft log";
             return Err(Fatal::new(Exit::CannotResume, message));
         };
-        let what = "fetching a snapshot, to go on from the checkpoint of a watch";
+        let what = "fetching a snapshot, to go on from the checkpoint of a watch; a primary of etcd 3.4 must get a write now";
         tracing::info!("{what}");
         self.turn.contacting(what);
         let watched = WatchedPrimary::meet(primary, &config.replica.scope).await?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::Stream;
 use crate::etcd::ids::Revision;
 use crate::status::{SourceRow, SourceView};
-use crate::watch::{Poll, Progress};
+use crate::watch::{NOT_SHARED, Poll, Progress};
 
 const SHOW_EVERY: Duration = Duration::from_millis(50);
 /// An update that waits for the next revision is written without one after so long, if the primary
@@ -90,11 +90,14 @@ impl Stream<'_> {
                 format!("exact with keys; the others polled every {every}"),
                 warning(&progress.leases),
             ),
-            row(
-                "users",
-                format!("polled every {every}; passwords from snapshots"),
-                warning(&progress.users),
-            ),
+            match self.turn.config.replica.scope.is_shared() {
+                true => row("users", NOT_SHARED.to_owned(), None),
+                false => row(
+                    "users",
+                    format!("polled every {every}; passwords from snapshots"),
+                    warning(&progress.users),
+                ),
+            },
         ]
     }
 }

@@ -233,6 +233,15 @@ impl Checkpoint {
         self.member == OF_ANOTHER_HISTORY
     }
 
+    /// True if a member with this raft index and revision is known to be of another history. Each
+    /// revision takes an entry, so in one history the lead of the index never falls.
+    #[must_use]
+    pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
+        let lead = index.0.cast_signed().saturating_sub(revision.0);
+        let has_fallen = matches!(self.source, RecordedSource::Watch(Some(known)) if lead < known);
+        self.is_disowned() || (revision > self.revision && has_fallen)
+    }
+
     /// Has the next process that follows the primary compare a snapshot with the standby's own
     /// keys.
     pub fn wants_resync(&mut self) {

@@ -52,6 +52,11 @@ pub enum InstallError {
         /// The checkpoint's.
         held: Revision,
     },
+    #[error(
+        "the database has older users than the standby, so its member was behind: take another member, \
+         or go without it"
+    )]
+    OlderUsers,
     #[error(transparent)]
     Write(CommitError),
     #[error("a key of the snapshot does not fit into a request of the standby: {0}")]
@@ -77,6 +82,7 @@ impl InstallError {
             | Self::Index { .. }
             | Self::Older { .. }
             | Self::Rewritten { .. }
+            | Self::OlderUsers
             | Self::TooLarge(_)
             | Self::Panicked => Exit::Halted,
         };

@@ -18,7 +18,7 @@ use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings,
 use crate::pipeline::scope::Scope;
 use crate::replica::chain;
 use crate::snapshot::bbolt::PageSource;
-use crate::snapshot::{self, Contents, DbFile};
+use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
 
 /// A database to install, with its place in the primary's log and the members there.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +37,8 @@ pub(super) struct Baseline {
     pub(super) held: Option<Revision>,
     /// That revision came from this primary's log: its history must still say the same of it.
     pub(super) is_followed: bool,
+    /// Users and leases without keys came by polls, so they may be newer than the snapshot's.
+    pub(super) is_polled: bool,
     /// The snapshot's history is replayed as long as this is set.
     pub(super) replays: Arc<AtomicBool>,
     pub(super) scope: Arc<Scope>,
@@ -100,6 +102,8 @@ fn read(
     check(&source, &contents, target, &known)?;
     if contents.is_composed() {
         contents.auth = known.before.auth().clone();
+    } else if known.is_polled {
+        keep_polled(&mut contents, target, &known)?;
     }
     // Up to 3.4 not every entry is noted in the database.
     contents.raft.index = target.index;
@@ -147,6 +151,38 @@ fn read(
         )
     };
     send(Message::End(Box::new((end, state, tally))));
+    Ok(())
+}
+
+/// A member that was cut off has the standby's revision, too, if no key has changed since. A lease
+/// that is kept in error has no keys, and ends by itself or with the next poll.
+fn keep_polled(
+    contents: &mut Contents,
+    target: &Target,
+    known: &Baseline,
+) -> Result<(), InstallError> {
+    let has_older_users = contents.auth.revision() < known.before.auth().revision();
+    // With a term, the log goes on from the snapshot, and needs exactly its state.
+    if target.term > Term(0) {
+        return match has_older_users {
+            true => Err(InstallError::OlderUsers),
+            false => Ok(()),
+        };
+    }
+    if has_older_users {
+        contents.auth = known.before.auth().clone();
+    }
+    if known.held == Some(contents.revision) {
+        let polled = known.before.leases().map(|(id, lease)| LeaseRecord {
+            id,
+            ttl: lease.ttl(),
+            remaining: 0,
+        });
+        contents.leases.extend(polled);
+        // Stable, so that the snapshot's own record of a lease stays.
+        contents.leases.sort_by_key(|lease| lease.id);
+        contents.leases.dedup_by_key(|lease| lease.id);
+    }
     Ok(())
 }
 

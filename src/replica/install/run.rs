@@ -127,12 +127,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             true => Arc::clone(&scope),
             false => Arc::default(),
         };
+        // Of a standby that was a primary before, no entry is known but the first.
+        let is_followed = self.checkpoint.index > RaftIndex(1);
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Baseline {
                 before: by_ledger,
                 held: Some(self.checkpoint.revision),
-                // Of a standby that was a primary before, no entry is known but the first.
-                is_followed: self.checkpoint.index > RaftIndex(1),
+                is_followed,
+                is_polled: is_followed && self.checkpoint.is_watched(),
                 // Where a difference was half written, history would go over later states. Where
                 // many revisions are owed, it would come in others than its own.
                 replays: Arc::new(AtomicBool::new(
@@ -149,6 +151,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 before: content_of(&mut self.writer, &scope, settings.clone()).await?,
                 held: None,
                 is_followed: false,
+                is_polled: false,
                 replays: Arc::default(),
                 scope,
                 ledger_scope,

@@ -255,7 +255,8 @@ impl<S: Standby> Promoting<S> {
 
 impl<S: Standby + Auth> Promoting<S> {
     /// Goes on as a user of our own and removes the stream's, whose late requests would be applied
-    /// otherwise. Nothing to do without auth, or for root, which cannot be removed.
+    /// otherwise. Nothing to do without auth, for root, which cannot be removed, or for a user
+    /// without role root, which can change no users.
     pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
         self.persist(async |this| this.try_change_user(ours).await)
             .await
@@ -263,7 +264,7 @@ impl<S: Standby + Auth> Promoting<S> {
 
     async fn try_change_user(&mut self, ours: &str) -> Result<Option<String>, Failure> {
         let standby = self.writer.standby();
-        if ours == ROOT || self.scope.is_shared() || !standby.is_auth_enabled().await? {
+        if self.scope.is_shared() || !is_replaceable(standby, ours).await? {
             return Ok(None);
         }
         let name = promoted_user(ours);
@@ -273,12 +274,12 @@ impl<S: Standby + Auth> Promoting<S> {
     }
 
     /// Enables auth if the primary had it enabled; true if that is not possible, since no client
-    /// could log in as root.
+    /// could log in as root, or the users were not copied.
     pub async fn close_to_strangers(&mut self) -> Result<bool, WriteError> {
-        if !self.state.auth().is_enabled() || self.scope.is_shared() {
+        if !self.state.auth().is_enabled() {
             return Ok(false);
         }
-        let can_root_log_in = !self.not_carried.contains("root");
+        let can_root_log_in = !self.not_carried.contains(ROOT) && !self.scope.is_shared();
         self.persist(async |this| {
             let standby = this.standby();
             match standby.is_auth_enabled().await? {
@@ -322,10 +323,22 @@ impl<S: Standby + Auth> Promoting<S> {
 /// # Errors
 /// As the standby has it; it can be done again.
 pub async fn take_user_back<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
-    if ours == ROOT || !standby.is_auth_enabled().await? {
+    if !is_replaceable(standby, ours).await? {
         return Ok(());
     }
     replace_user(standby, &promoted_user(ours), ours).await
+}
+
+/// Whether a promotion puts another user in the place of the stream's.
+pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool, Failure> {
+    if ours == ROOT || !standby.is_auth_enabled().await? {
+        return Ok(false);
+    }
+    // Only role root may list users.
+    match standby.users().await {
+        Err(failure) if failure.is_denied() => Ok(false),
+        listed => listed.map(|_| true),
+    }
 }
 
 /// Makes another root of ours, goes on as that one and removes the old one.

@@ -33,6 +33,7 @@ use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::standby::shared::Copies;
 use crate::replica::{RecordedState, Wanted, following, known};
+use crate::switchover::known::OTHER_HISTORY;
 use crate::switchover::survey::must_be_one;
 
 #[derive(Clone, Debug)]
@@ -210,6 +211,9 @@ impl<'a> Both<'a> {
             return Err(Fatal::new(Exit::Usage, message));
         }
         must_be_one(&options.primary, Some(checkpoint.primary)).await?;
+        if checkpoint.is_disowned() {
+            report.ledger.push(OTHER_HISTORY.to_owned());
+        }
         let scope = Scope::new(checkpoint.scope)
             .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
         standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
@@ -333,7 +337,13 @@ fn check_whole(checkpoint: &Checkpoint) -> Result<(), Fatal> {
 impl From<Unread> for Fatal {
     fn from(unread: Unread) -> Self {
         match unread {
-            Unread::Revision(why) => Self::new(Exit::CannotTell, why),
+            Unread::Revision(why) => {
+                let message = format!(
+                    "cannot read the primary at the revision that the standby holds ({why}). Unless \
+                     the stream or this member is only behind, {OTHER_HISTORY}"
+                );
+                Self::new(Exit::CannotTell, message)
+            }
             Unread::Failed(fatal) => fatal,
         }
     }

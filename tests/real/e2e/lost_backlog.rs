@@ -82,8 +82,10 @@ async fn a_restart_keeps_the_snapshot() -> Result<()> {
         let printed = said.split('`').nth(1).with_context(|| said.to_string())?;
         let file = syncer.data_dir().join("unfinished.db");
         let printed = printed.replace("unfinished.db", &file.to_string_lossy());
-        let args: Vec<_> = printed.split(' ').skip(2).collect();
-        let done = report("replay", &standby, &args).await?;
+        let mut replay = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        let replayed = replay.args(printed.split(' ').skip(1)).output().await?;
+        ensure!(replayed.status.success(), "{replayed:?}");
+        let done = report("promote", &standby, &["--yes"]).await?;
         ensure!(done["revision"] == last, "{done}");
     }
     Ok(())

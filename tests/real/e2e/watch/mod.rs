@@ -1,5 +1,7 @@
 //! `run --source watch`: following, coming back, and changing the source.
 
+mod caveats;
+mod remains;
 mod rights;
 mod verbs;
 
@@ -127,6 +129,11 @@ async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
             wait_phase(&mut syncer, "halted").await?;
             ensure!(syncer.log()?.contains(why), "{}", syncer.log()?);
         }
+        for args in [&["check"][..], &["switch", "--dry-run"]] {
+            let urls = endpoints(&primary);
+            let (is_done, text) = said(args[0], &standby, &[&args[1..], &[&urls]].concat()).await?;
+            ensure!(!is_done && text.contains("another history"), "{text}");
+        }
         assert_eq!(
             standby
                 .client()
@@ -225,30 +232,4 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     wait_in_sync(&mut syncer, &primary).await?;
     work(&primary, 4).await?;
     assert_aligned(&primary, &standby).await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_disk_of_a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
-    let (mut primary, standby) = clusters(Version::V3_6).await?;
-    let mut syncer = watching(&primary, &standby, &[]).await?;
-    let backup = tempfile::NamedTempFile::new()?;
-    primary.save(0, backup.path()).await?;
-    primary.client().await?.put("only here", "", None).await?;
-    wait_in_sync(&mut syncer, &primary).await?;
-    syncer.kill()?;
-    primary.restore_with(backup.path(), &[]).await?;
-    for _ in 0..3 {
-        primary.client().await?.put("other", "", None).await?;
-    }
-    primary.stop(0).await?;
-    let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
-    let refused = command("promote", &standby, &["--yes", &disk]).await?;
-    let said = String::from_utf8_lossy(&refused.stderr);
-    ensure!(
-        !refused.status.success() && said.contains("restored from a backup"),
-        "{said}"
-    );
-    let kept = standby.client().await?.get("only here", None).await?;
-    ensure!(kept.count() == 1, "{said}");
-    Ok(())
 }

@@ -103,6 +103,27 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn moves_say_which_users_a_reader_leaves_behind() -> Result<()> {
+    let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
+    let _syncer = watching(&primary, &standby, &[]).await?;
+    standby.client().await?.user_add("app", "-", None).await?;
+    let security = primary.security().expect("it is secured");
+    let root = security.issue("root")?;
+    let args = [
+        "--dry-run",
+        &endpoints(&primary),
+        &format!("--primary-cacert={}", security.ca_file()),
+        &format!("--primary-cert={}", root.cert.display()),
+        &format!("--primary-key={}", root.key.display()),
+    ];
+    let (_, text) = said("switch", &standby, &args).await?;
+    ensure!(text.contains("THIS REMOVES \"app\""), "{text}");
+    let (_, text) = said("promote", &standby, &["--dry-run"]).await?;
+    ensure!(text.contains("OPENS WITHOUT AUTH"), "{text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
         let (primary, standby) = limited(version, Permission::read("work/").with_prefix()).await?;

@@ -62,7 +62,7 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
     .await?;
     let shown = terminal
         .run(
-            &format!("etcd-syncer config {flags}; etcd-syncer diff {flags} --max-round=2"),
+            &format!("etcd-syncer config {flags}; etcd-syncer diff {flags} --max-round=2 --fullsync-interval=5m"),
             "",
         )
         .await?;

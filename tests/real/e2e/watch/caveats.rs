@@ -1,0 +1,73 @@
+//! Moves to a standby whose users or keys are not the primary's.
+
+use anyhow::{Result, ensure};
+use etcd_client::Permission;
+
+use super::{endpoints, said, watching, work};
+use crate::harness::{
+    Cluster, Login, SYNCER, Version, attach, halfway, on, put_last, report, wait_in_sync,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_without_role_root_opens_the_standby_or_is_refused_in_time() -> Result<()> {
+    on(&[Version::V3_4, Version::V3_7], async |version| {
+        let cluster = || Cluster::builder(version).no_fsync();
+        let standby = cluster().secured(Login::Passwords).start();
+        let (primary, standby) = tokio::try_join!(cluster().start(), standby)?;
+        let mut root = standby.client().await?;
+        root.role_add("writer").await?;
+        let all_keys = Permission::read_write("\0").with_range_end("\0");
+        root.role_grant_permission("writer", all_keys).await?;
+        root.user_grant_role(SYNCER, "writer").await?;
+        root.user_revoke_role(SYNCER, "root").await?;
+        let mut syncer = attach(&primary, &standby, &[]).await?;
+        work(&primary, 1).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        let urls = endpoints(&primary);
+        let (is_ready, text) = said("switch", &standby, &["--dry-run", &urls]).await?;
+        if !is_ready {
+            println!("etcd {version}: {text}");
+            ensure!(
+                version > Version::V3_4 && text.contains("compacts"),
+                "{text}"
+            );
+            root.user_grant_role(SYNCER, "root").await?;
+            return report("switch", &standby, &["--yes", &urls])
+                .await
+                .map(drop);
+        }
+        drop(halfway("switch", &standby, &["--yes", &urls], "fenced").await?);
+        let (is_done, text) = said("switch", &standby, &["--abort", &urls]).await?;
+        ensure!(is_done, "{text}");
+        put_last(&primary.client().await?).await?;
+        let done = report("promote", &standby, &["--yes", "--force"]).await?;
+        ensure!(done["user"].is_null(), "{done}");
+        let (is_done, text) = said("promote", &standby, &["--yes", "--forget"]).await?;
+        ensure!(is_done, "{text}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shared_stream_names_the_keys_and_the_auth_that_are_lost() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_6).no_fsync();
+    let standby = Cluster::builder(Version::V3_7).no_fsync().start();
+    let (mut primary, standby) =
+        tokio::try_join!(primary.secured(Login::Passwords).start(), standby)?;
+    primary.client().await?.put("both", "primary", None).await?;
+    let mut client = standby.client().await?;
+    client.put("both", "standby", None).await?;
+    let _syncer = watching(&primary, &standby, &["--shared"]).await?;
+    primary.kill(0)?;
+    let (_, text) = said("promote", &standby, &["--dry-run"]).await?;
+    ensure!(
+        text.contains("ARE LOST for 1 key (both)") && text.contains("OPENS WITHOUT AUTH"),
+        "{text}"
+    );
+    client.delete("both", None).await?;
+    let done = report("promote", &standby, &["--yes"]).await?;
+    ensure!(done["is_open_to_anybody"] == true, "{done}");
+    assert_eq!(client.get("both", None).await?.kvs()[0].value(), b"primary");
+    Ok(())
+}

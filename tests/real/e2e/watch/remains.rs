@@ -1,0 +1,109 @@
+//! Members and disks of a lost primary that would make a watched standby worse.
+
+use anyhow::{Result, ensure};
+
+use super::{SOON, clusters, compact, endpoints, said, watching};
+use crate::harness::{Cluster, Version, eventually, put_last, report, wait_in_sync, wait_phase};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Restore {
+    Plain,
+    /// No key and no revision of the history contradicts the standby then.
+    Compacted,
+    /// The same, and the stream has halted for it.
+    Noticed,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
+    for restore in [Restore::Plain, Restore::Compacted, Restore::Noticed] {
+        let (mut primary, standby) = clusters(Version::V3_6).await?;
+        let mut syncer = watching(&primary, &standby, &[]).await?;
+        let backup = tempfile::NamedTempFile::new()?;
+        for _ in 0..20 {
+            put_last(&primary.client().await?).await?;
+        }
+        primary.save(0, backup.path()).await?;
+        primary.client().await?.put("only here", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        syncer.kill()?;
+        primary.restore_with(backup.path(), &[]).await?;
+        for _ in 0..3 {
+            primary.client().await?.put("other", "", None).await?;
+        }
+        if restore != Restore::Plain {
+            compact(&primary).await?;
+        }
+        if restore == Restore::Noticed {
+            syncer.respawn()?;
+            wait_phase(&mut syncer, "halted").await?;
+        }
+        let args = ["--dry-run", "--force", &endpoints(&primary)];
+        let (_, text) = said("promote", &standby, &args).await?;
+        ensure!(
+            text.contains("nothing is brought over"),
+            "{restore:?}: {text}"
+        );
+        primary.stop(0).await?;
+        let disk = format!("--data-dir={}", primary.data_dir(0)?.display());
+        let (is_done, text) = said("promote", &standby, &["--yes", &disk]).await?;
+        ensure!(
+            !is_done && text.contains("restored from a backup"),
+            "{restore:?}: {text}"
+        );
+        let kept = standby.client().await?.get("only here", None).await?;
+        ensure!(kept.count() == 1, "{restore:?}: {text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_was_behind_takes_no_user_and_no_lease_away() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let (mut primary, standby) = tokio::try_join!(cluster().members(3).start(), cluster().start())?;
+    let mut client = primary.client_of(0).await?;
+    client.user_add("fired", "-", None).await?;
+    put_last(&client).await?;
+    let _syncer = watching(&primary, &standby, &[]).await?;
+    primary.client_of(2).await?.get("last", None).await?;
+    primary.stop(2).await?;
+    eventually("a leader", SOON, async || {
+        Ok(client.kv_client().get("last", None).await?)
+    })
+    .await?;
+    let lease = client.lease_grant(600, None).await?.id();
+    client.user_delete("fired").await?;
+    client.user_add("hired", "-", None).await?;
+    let mut copy = standby.client().await?;
+    let has_users = async || {
+        ensure!(copy.auth_client().user_list().await?.users() == ["hired"]);
+        Ok(())
+    };
+    eventually("the standby has the new user", SOON, has_users).await?;
+    // The next poll has the lease, and the checkpoint follows a change of users within a second.
+    client.role_add("later").await?;
+    let has_role = async || Ok(copy.auth_client().role_get("later").await?);
+    eventually("the next poll", SOON, has_role).await?;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    primary.kill(0)?;
+    primary.kill(1)?;
+    let disk = format!("--data-dir={}", primary.data_dir(2)?.display());
+    let (is_done, text) = said("promote", &standby, &["--yes", &disk]).await?;
+    ensure!(!is_done && text.contains("older users"), "{text}");
+    primary.spawn(2)?;
+    let urls = endpoints(&primary);
+    eventually("the member answers", SOON, async || {
+        let (_, text) = said("promote", &standby, &["--dry-run", &urls]).await?;
+        ensure!(text.contains("no quorum"), "{text}");
+        Ok(())
+    })
+    .await?;
+    let done = report("promote", &standby, &["--yes", &urls]).await?;
+    ensure!(done.to_string().contains("brought users"), "{done}");
+    has_users().await?;
+    assert_eq!(
+        copy.lease_time_to_live(lease, None).await?.granted_ttl(),
+        600
+    );
+    Ok(())
+}
