@@ -8,31 +8,24 @@ use xxhash_rust::xxh3::{xxh3_128_with_secret, xxh3_128_with_seed};
 
 /// 128 bits of a value under one [`DigestKey`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Digest([u64; 2]);
+pub struct Digest([u8; 16]);
 
 impl Digest {
     /// As 16 bytes, for a record that outlives the process.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
-        let [high, low] = self.0.map(u128::from);
-        (high << 64 | low).to_be_bytes()
+        self.0
     }
 
     #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
-        Self::of_number(u128::from_be_bytes(bytes))
-    }
-
-    fn of_number(number: u128) -> Self {
-        let low = number & u128::from(u64::MAX);
-        // Both halves fit by construction.
-        Self([number >> 64, low].map(|half| u64::try_from(half).unwrap_or(u64::MAX)))
+        Self(bytes)
     }
 }
 
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{:016x}", self.0[0], self.0[1])
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
 }
 
@@ -66,7 +59,7 @@ impl DigestKey {
 
     #[must_use]
     pub fn digest(&self, value: &[u8]) -> Digest {
-        Digest::of_number(xxh3_128_with_secret(value, &self.secret))
+        Digest(xxh3_128_with_secret(value, &self.secret).to_be_bytes())
     }
 }
 
