@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::class::READ_ONLY;
+use super::error::NoEffect::{self, Because, Problem};
 use super::error::ResolveProblem;
 use super::rules::Rules;
 use crate::etcd::ids::MemberId;
@@ -16,17 +17,12 @@ use crate::pipeline::freeze;
 
 /// The effect of an entry on an alarm. Alarms are not replayed, they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AlarmChange {
-    Raised {
-        member: MemberId,
-        /// 1 no space, 2 corrupt; etcd stores other numbers, too.
-        kind: i32,
-    },
-    Cleared {
-        member: MemberId,
-        /// 1 no space, 2 corrupt; etcd stores other numbers, too.
-        kind: i32,
-    },
+pub(super) struct AlarmChange {
+    member: MemberId,
+    /// 1 no space, 2 corrupt; etcd stores other numbers, too.
+    kind: i32,
+    /// False if it clears the alarm.
+    raises: bool,
 }
 
 /// The layers that a member puts before the keyspace. The one for the quota changes no outcome.
@@ -166,40 +162,48 @@ impl Alarms {
         &self,
         rules: &Rules,
         request: &AlarmRequest,
-    ) -> Result<Result<AlarmChange, &'static str>, ResolveProblem> {
+    ) -> Result<AlarmChange, NoEffect> {
         let member = MemberId(request.member_id);
         let kind = request.alarm;
         let is_raised = self.raised.contains(&(member, kind));
+        let change = |raises| AlarmChange {
+            member,
+            kind,
+            raises,
+        };
         match request.action {
-            GET => Ok(Err(READ_ONLY)),
-            ACTIVATE if kind == NONE && rules.alarm_none_ignored => Ok(Err("alarm of no type")),
-            ACTIVATE if is_raised => Ok(Err("alarm is raised already")),
-            ACTIVATE if kind == NONE && member == MemberId(0) => Err(ResolveProblem::Poison(
-                "an alarm of no type is raised for no member",
+            GET => Err(Because(READ_ONLY)),
+            ACTIVATE if kind == NONE && rules.alarm_none_ignored => {
+                Err(Because("alarm of no type"))
+            }
+            ACTIVATE if is_raised => Err(Because("alarm is raised already")),
+            ACTIVATE if kind == NONE && member == MemberId(0) => Err(Problem(
+                ResolveProblem::Poison("an alarm of no type is raised for no member"),
             )),
             ACTIVATE
                 if rules.unknown_alarm_crashes
                     && ![NO_SPACE, CORRUPT].contains(&kind)
                     && !self.is_raised(kind) =>
             {
-                Err(ResolveProblem::Poison(
+                Err(Problem(ResolveProblem::Poison(
                     "an alarm of an undefined type is raised",
-                ))
+                )))
             }
-            ACTIVATE => Ok(Ok(AlarmChange::Raised { member, kind })),
-            CLEAR if !is_raised => Ok(Err("alarm is not raised")),
-            CLEAR => Ok(Ok(AlarmChange::Cleared { member, kind })),
-            _ => Ok(Err("unknown alarm action")),
+            ACTIVATE => Ok(change(true)),
+            CLEAR if !is_raised => Err(Because("alarm is not raised")),
+            CLEAR => Ok(change(false)),
+            _ => Err(Because("unknown alarm action")),
         }
     }
 
     pub(super) fn apply(&mut self, change: AlarmChange) {
-        let (AlarmChange::Raised { kind, .. } | AlarmChange::Cleared { kind, .. }) = change;
+        let AlarmChange { member, kind, .. } = change;
         let was_raised = self.is_raised(kind);
-        match change {
-            AlarmChange::Raised { member, kind } => self.raised.insert((member, kind)),
-            AlarmChange::Cleared { member, kind } => self.raised.remove(&(member, kind)),
-        };
+        if change.raises {
+            self.raised.insert((member, kind));
+        } else {
+            self.raised.remove(&(member, kind));
+        }
         let is_raised = self.is_raised(kind);
         if was_raised == is_raised || ![NO_SPACE, CORRUPT].contains(&kind) {
             return;

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::alarm::Layers;
 use super::auth::{AdminRequest, User};
 use super::backend;
 use super::class::Class;
 use super::digest::Values;
 use super::effect::Decision;
-use super::error::ResolveProblem;
+use super::error::{NoEffect, ResolveProblem};
 use super::guard::Guard;
 use super::resolved::{Cause, Disagreement};
 use super::state::PrimaryState;
@@ -97,44 +96,48 @@ pub(super) fn decide_by_rules(
     let views = views(state, Class::of(&entry.op));
     let candidates = state.alarms.candidates(&state.settings.rules);
     let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
-    let way = |view, layers, root| decide_one(state, values, entry, view, layers, root);
-    let decision = way(views.reference, *reference, None)?;
-    let mut disagreement = None;
+    let way = |view, layers, root| Guard {
+        state,
+        layers,
+        view,
+        root,
+    };
+    let decision = decide_one(way(views.reference, *reference, None), values, entry)?;
 
-    for layers in others {
-        let other = way(views.reference, *layers, None)?;
+    // Each other way that members may take, and the halt if it may be that of the majority.
+    let by_layers = others.iter().map(|layers| {
+        let halt = (!candidates.is_decidable).then_some(LAYERS_UNKNOWN);
+        (
+            way(views.reference, *layers, None),
+            Cause::AlarmLayers,
+            halt,
+        )
+    });
+    let by_view = views.other.map(|view| {
+        let halt = (!views.is_decidable).then_some(VIEW_UNKNOWN);
+        (way(view, *reference, None), Cause::TopLevelRange, halt)
+    });
+    let by_record = former_root(state, entry).map(|root| {
+        let halt = root.then_some(RECORD_UNKNOWN);
+        (
+            way(views.reference, *reference, Some(root)),
+            Cause::FormerRecord,
+            halt,
+        )
+    });
+
+    let mut disagreement = None;
+    for (way, cause, halt) in by_layers.chain(by_view).chain(by_record) {
+        let other = decide_one(way, values, entry)?;
         if needs_more(&decision, &other) {
             return Ok(needs(decision, other));
         }
         if !decision.agrees_with(&other) {
-            if !candidates.is_decidable {
-                return Err(LAYERS_UNKNOWN);
+            if let Some(problem) = halt {
+                return Err(problem);
             }
-            disagreement = Some(disagree(Cause::AlarmLayers, &decision, &other));
-        }
-    }
-    if let Some(view) = views.other {
-        let other = way(view, *reference, None)?;
-        if needs_more(&decision, &other) {
-            return Ok(needs(decision, other));
-        }
-        if !decision.agrees_with(&other) {
-            if !views.is_decidable {
-                return Err(VIEW_UNKNOWN);
-            }
-            disagreement = Some(disagree(Cause::TopLevelRange, &decision, &other));
-        }
-    }
-    if let Some(root) = former_root(state, entry) {
-        let other = way(views.reference, *reference, Some(root))?;
-        if needs_more(&decision, &other) {
-            return Ok(needs(decision, other));
-        }
-        if !decision.agrees_with(&other) {
-            if root {
-                return Err(RECORD_UNKNOWN);
-            }
-            disagreement = Some(disagree(Cause::FormerRecord, &decision, &other));
+            let keys = [decision.touched(), other.touched()].concat();
+            disagreement = Some(Disagreement { cause, keys });
         }
     }
     Ok(Decided {
@@ -154,25 +157,19 @@ fn former_root(state: &PrimaryState, entry: &Entry) -> Option<bool> {
     Some(!user.is_some_and(User::is_root))
 }
 
-fn decide_one(
-    state: &PrimaryState,
-    values: &Values,
-    entry: &Entry,
-    view: Applier,
-    layers: Layers,
-    root: Option<bool>,
-) -> Result<Decision, ResolveProblem> {
+fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision, ResolveProblem> {
     let request = Class::of(&entry.op);
-    let guard = Guard {
-        state,
-        layers,
-        view,
-        root,
-    };
-    match guard.check(request, &entry.header)? {
-        Ok(()) if entry.left_out.text && sets_text(request) => Err(NO_TEXT),
-        Ok(()) => backend::decide(state, values, request, view),
-        Err(reason) => Ok(Decision::Nothing(reason)),
+    let effect = way.check(request, &entry.header).and_then(|()| {
+        if entry.left_out.text && sets_text(request) {
+            return Err(NoEffect::Problem(NO_TEXT));
+        }
+        backend::decide(way.state, values, request, way.view)
+    });
+    match effect {
+        Ok(effect) => Ok(Decision::Effect(effect)),
+        Err(NoEffect::Because(reason)) => Ok(Decision::Nothing(reason)),
+        Err(NoEffect::Needs(keys)) => Ok(Decision::Needs(keys)),
+        Err(NoEffect::Problem(problem)) => Err(problem),
     }
 }
 
@@ -239,12 +236,6 @@ fn needs(one: Decision, other: Decision) -> Decided {
         decision: Decision::Needs(keys.flatten().collect()),
         disagreement: None,
     }
-}
-
-fn disagree(cause: Cause, one: &Decision, other: &Decision) -> Disagreement {
-    let mut keys = one.touched();
-    keys.extend(other.touched());
-    Disagreement { cause, keys }
 }
 
 const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided(

@@ -1,5 +1,6 @@
 //! The errors for entries that the resolver cannot decide.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
@@ -68,6 +69,23 @@ pub enum ResolveProblem {
     StandbyDiffers { key: ShownKey },
     #[error("{0} cannot grow any more; install a snapshot of the primary")]
     Overflow(&'static str),
+}
+
+/// Ends the deciding of a request before it has an effect.
+#[derive(Debug)]
+pub(super) enum NoEffect {
+    /// The primary refuses the request or has nothing to do. The reason is a fixed phrase.
+    Because(&'static str),
+    /// The effect depends on the values of these keys.
+    Needs(BTreeSet<Bytes>),
+    /// The effect is not certain, and the stream halts.
+    Problem(ResolveProblem),
+}
+
+impl From<ResolveProblem> for NoEffect {
+    fn from(problem: ResolveProblem) -> Self {
+        Self::Problem(problem)
+    }
 }
 
 fn releases_differ(one: Version, other: Version) -> String {

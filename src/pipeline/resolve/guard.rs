@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::alarm::Layers;
-use super::auth::{Access, Refusal, Right};
+use super::auth::{Access, Right};
 use super::class::Class;
-use super::error::ResolveProblem;
+use super::error::NoEffect::{self, Because};
 use super::state::PrimaryState;
 use super::txn::Applier;
 use crate::etcd::ids::LeaseId;
@@ -16,17 +16,7 @@ use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::pipeline::entry::Header;
 
-/// The verdict of a check; the outer error means that it cannot tell.
-type Checked = Result<Result<(), Refusal>, ResolveProblem>;
-
-/// Ends a check with its refusal, if it is one.
-macro_rules! pass {
-    ($checked:expr) => {
-        if let Err(refusal) = $checked {
-            return Ok(Err(refusal));
-        }
-    };
-}
+type Checked = Result<(), NoEffect>;
 
 /// One way through the layers.
 pub(super) struct Guard<'a> {
@@ -48,18 +38,18 @@ impl Guard<'_> {
             root: self.root,
         };
         if self.layers.auth && matches!(request, Class::Admin(_)) {
-            pass!(access.admin());
+            access.admin()?;
         }
         if self.layers.corrupt && is_stopped_when_corrupt(request) {
-            return Ok(Err("corrupt alarm"));
+            return Err(Because("corrupt alarm"));
         }
         if self.layers.capped && self.takes_space(request) {
-            return Ok(Err("no space alarm"));
+            return Err(Because("no space alarm"));
         }
         if self.layers.auth {
             return self.permit(access, request);
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     fn takes_space(&self, request: Class<'_>) -> bool {
@@ -103,42 +93,42 @@ impl Guard<'_> {
             | Class::LeaseCheckpoint(_)
             | Class::Alarm(_)
             | Class::MemberStarted
-            | Class::Nothing(_) => Ok(Ok(())),
+            | Class::Nothing(_) => Ok(()),
         }
     }
 
     fn permit_put(&self, access: Access<'_>, put: &PutRequest) -> Checked {
-        pass!(access.keys(&put.key, &NO_END, Right::Write)?);
-        pass!(self.permit_lease(access, LeaseId(put.lease))?);
+        access.keys(&put.key, &NO_END, Right::Write)?;
+        self.permit_lease(access, LeaseId(put.lease))?;
         if put.prev_kv {
-            pass!(access.keys(&put.key, &NO_END, Right::Read)?);
+            access.keys(&put.key, &NO_END, Right::Read)?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// A user that attaches a key to a lease, or revokes it, must be able to write all its keys.
     fn permit_lease(&self, access: Access<'_>, lease: LeaseId) -> Checked {
         let Some(lease) = self.state.lease(lease) else {
-            return Ok(Ok(()));
+            return Ok(());
         };
         if access.rules.admin_skips_lease_keys && access.admin().is_ok() {
-            return Ok(Ok(()));
+            return Ok(());
         }
         for key in lease.keys() {
-            pass!(access.keys(&Bytes::copy_from_slice(key), &NO_END, Right::Write)?);
+            access.keys(&Bytes::copy_from_slice(key), &NO_END, Right::Write)?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Looks at both branches, whichever will run.
     fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: Applier) -> Checked {
         for compare in &txn.compare {
-            pass!(access.keys(&compare.key, &compare.range_end, Right::Read)?);
+            access.keys(&compare.key, &compare.range_end, Right::Read)?;
         }
         for op in txn.success.iter().chain(&txn.failure) {
-            pass!(self.permit_op(access, op, view)?);
+            self.permit_op(access, op, view)?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     fn permit_op(&self, access: Access<'_>, op: &RequestOp, view: Applier) -> Checked {
@@ -146,7 +136,7 @@ impl Guard<'_> {
             Some(Request::RequestRange(range)) if view == Applier::Proposer => {
                 access.keys(&range.key, &range.range_end, Right::Read)
             }
-            Some(Request::RequestRange(_)) => Ok(Ok(())),
+            Some(Request::RequestRange(_)) => Ok(()),
             Some(Request::RequestPut(put)) if access.rules.txn_puts_checked_fully => {
                 self.permit_put(access, put)
             }
@@ -156,17 +146,17 @@ impl Guard<'_> {
             Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
                 self.permit_txn(access, inner, Applier::Proposer)
             }
-            Some(Request::RequestTxn(_)) | None => Ok(Ok(())),
+            Some(Request::RequestTxn(_)) | None => Ok(()),
         }
     }
 }
 
 fn permit_delete(access: Access<'_>, delete: &DeleteRangeRequest) -> Checked {
-    pass!(access.keys(&delete.key, &delete.range_end, Right::Write)?);
+    access.keys(&delete.key, &delete.range_end, Right::Write)?;
     if delete.prev_kv {
-        pass!(access.keys(&delete.key, &delete.range_end, Right::Read)?);
+        access.keys(&delete.key, &delete.range_end, Right::Read)?;
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 fn is_stopped_when_corrupt(request: Class<'_>) -> bool {

@@ -46,7 +46,7 @@ mod tests;
 pub use crate::etcd::version::Version;
 pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
 pub use auth::{
-    AuthChange, AuthState, Former, FormerParts, Login, Password, Permission, Role, User,
+    AuthChange, AuthState, Former, FormerParts, Login, Password, Permission, ROOT, Role, User,
 };
 pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey, Values};

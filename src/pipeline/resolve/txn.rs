@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::change::Change;
 use super::compare::{self, Verdict};
 use super::digest::Values;
+use super::effect::Effect;
+use super::error::NoEffect::{self, Because, Needs, Problem};
 use super::error::ResolveProblem;
 use super::state::PrimaryState;
 use super::write::EntryWriter;
@@ -25,9 +26,9 @@ pub(super) enum Applier {
     Others,
 }
 
-/// One request that a Txn runs.
+/// One request that a Txn runs. A put or a delete outside a Txn is the only step of its entry.
 #[derive(Clone, Copy, Debug)]
-enum Step<'a> {
+pub(super) enum Step<'a> {
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
     Range {
@@ -36,32 +37,22 @@ enum Step<'a> {
     },
 }
 
-/// The operations that a Txn runs, in order, nested ones in their place.
-pub(super) struct Plan<'a> {
-    steps: Vec<Step<'a>>,
-}
-
-/// The plan of a Txn, or the keys whose values it depends on.
-pub(super) enum Planned<'a> {
-    Plan(Plan<'a>),
-    Needs(BTreeSet<Bytes>),
-}
-
 /// Decides every compare of a Txn against the state before the entry, and so which branches run.
+/// Returns their requests in order, nested ones in their place.
 pub(super) fn plan<'a>(
     state: &PrimaryState,
     values: &Values,
     txn: &'a TxnRequest,
-) -> Result<Planned<'a>, ResolveProblem> {
+) -> Result<Vec<Step<'a>>, NoEffect> {
     refuse_unset(txn)?;
     let mut steps = Vec::new();
     let mut needed = BTreeSet::new();
     choose(state, values, txn, Level::Top, &mut steps, &mut needed)?;
-    Ok(if needed.is_empty() {
-        Planned::Plan(Plan { steps })
+    if needed.is_empty() {
+        Ok(steps)
     } else {
-        Planned::Needs(needed)
-    })
+        Err(Needs(needed))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -117,66 +108,70 @@ fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
     Ok(())
 }
 
-impl Plan<'_> {
-    /// Why a member refuses the Txn as a whole; None if it runs.
-    pub(super) fn refusal(&self, state: &PrimaryState, view: Applier) -> Option<&'static str> {
-        self.steps.iter().find_map(|step| match step {
-            Step::Put(put) => put_refusal(state, put),
-            Step::Delete(_) => None,
+/// The writes of these steps, unless a member of this view refuses one of them, and so all.
+pub(super) fn run(
+    state: &PrimaryState,
+    steps: &[Step<'_>],
+    view: Applier,
+) -> Result<Effect, NoEffect> {
+    for step in steps {
+        match step {
+            Step::Put(put) => check_put(state, put)?,
+            Step::Delete(_) => {}
             Step::Range {
                 is_nested: false, ..
-            } if view == Applier::Others => None,
-            Step::Range { request, .. } => range_refusal(state, request),
-        })
-    }
-
-    /// The writes of the Txn when it is not refused; None if there are none.
-    pub(super) fn run(&self, state: &PrimaryState) -> Result<Option<Change>, ResolveProblem> {
-        let mut writer = EntryWriter::new(state)?;
-        for step in &self.steps {
-            match step {
-                Step::Put(put) => writer.put(put)?,
-                Step::Delete(delete) => {
-                    if let Some(range) = KeyRange::of_request(&delete.key, &delete.range_end) {
-                        writer.delete(range);
-                    }
-                }
-                Step::Range {
-                    request,
-                    is_nested: true,
-                } if state.settings.rules.undefined_sort_crashes && is_unsortable(request) => {
-                    return Err(UNSORTABLE);
-                }
-                Step::Range { .. } => {}
-            }
+            } if view == Applier::Others => {}
+            Step::Range { request, .. } => check_range(state, request)?,
         }
-        Ok(writer.finish())
     }
+    let mut writer = EntryWriter::new(state)?;
+    for step in steps {
+        match step {
+            Step::Put(put) => writer.put(put)?,
+            Step::Delete(delete) => {
+                if let Some(range) = KeyRange::of_request(&delete.key, &delete.range_end) {
+                    writer.delete(range);
+                }
+            }
+            Step::Range {
+                request,
+                is_nested: true,
+            } if state.settings.rules.undefined_sort_crashes && is_unsortable(request) => {
+                return Err(Problem(UNSORTABLE));
+            }
+            Step::Range { .. } => {}
+        }
+    }
+    let write = writer.finish().ok_or(Because("no key changes"))?;
+    Ok(Effect::Write(write))
 }
 
-/// Why a put is refused, judged by the state before the entry.
+/// A put is judged by the state before the entry.
 ///
 /// # Source
 /// etcd `server/etcdserver/apply.go`, `checkRequestPut`; `server/etcdserver/txn/put.go` in 3.7.
-pub(super) fn put_refusal(state: &PrimaryState, put: &PutRequest) -> Option<&'static str> {
+fn check_put(state: &PrimaryState, put: &PutRequest) -> Result<(), NoEffect> {
     let lease = LeaseId(put.lease);
     if lease != LeaseId(0) && state.lease(lease).is_none() {
-        return Some(NO_LEASE);
+        return Err(Because("lease not found"));
     }
     if (put.ignore_value || put.ignore_lease) && state.key(&put.key).is_none() {
-        return Some(NO_KEY);
+        return Err(Because("key not found"));
     }
-    None
+    Ok(())
 }
 
-fn range_refusal(state: &PrimaryState, range: &RangeRequest) -> Option<&'static str> {
+fn check_range(state: &PrimaryState, range: &RangeRequest) -> Result<(), NoEffect> {
     if range.revision == 0 {
-        return None;
+        return Ok(());
     }
     if range.revision > state.position.revision.0 {
-        return Some(FUTURE_REVISION);
+        return Err(Because("range at a future revision"));
     }
-    (range.revision < state.position.compact_revision.0).then_some(COMPACTED_REVISION)
+    if range.revision < state.position.compact_revision.0 {
+        return Err(Because("range at a compacted revision"));
+    }
+    Ok(())
 }
 
 /// True for a Range that nothing can sort, with or without a sort order.
@@ -189,8 +184,3 @@ const SORT_TARGET_LAST: i32 = 4;
 const UNSET: ResolveProblem = ResolveProblem::Poison("a txn holds a request that is not set");
 const UNSORTABLE: ResolveProblem =
     ResolveProblem::Poison("a nested txn holds a range with an undefined sort target");
-
-const NO_LEASE: &str = "lease not found";
-const NO_KEY: &str = "key not found";
-const FUTURE_REVISION: &str = "range at a future revision";
-const COMPACTED_REVISION: &str = "range at a compacted revision";

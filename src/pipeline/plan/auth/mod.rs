@@ -20,6 +20,7 @@ mod given;
 mod reconcile;
 mod store;
 
+pub use crate::pipeline::resolve::ROOT;
 pub use given::Given;
 pub use reconcile::{Access, Plan, Shortfall, Terms, reconcile};
 pub use store::{Permissions, Store};
@@ -28,9 +29,6 @@ use bytes::Bytes;
 
 use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::Permission;
-
-/// The user and the role that auth cannot be enabled without, and that may do everything.
-pub const ROOT: &str = "root";
 
 /// One change of a standby's auth store.
 #[derive(Clone, Debug, PartialEq, Eq)]

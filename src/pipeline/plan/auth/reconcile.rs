@@ -199,7 +199,7 @@ impl Draft<'_> {
                 key: key.clone(),
                 range_end: range_end.clone(),
             };
-            if !is_grantable(&permission) {
+            if !permission.has_valid_range() {
                 let shortfall = &mut self.plan.shortfall.permissions;
                 shortfall.push((name.to_owned(), permission));
             } else if have.kind(key, range_end) != Some(kind) {
@@ -350,9 +350,3 @@ const HASH_FORGOTTEN: &str = "etcd 3.4 takes no hash of a password, and this pro
 const EMPTY: &str = "the password is empty on the primary";
 const LOST: &str = "the standby does not have the password, and this process, which began after it \
                     was set, does not know its hash: change the password on the primary, or resync";
-
-/// Later releases refuse some permissions that older ones stored.
-fn is_grantable(permission: &Permission) -> bool {
-    let Permission { key, range_end, .. } = permission;
-    !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)
-}

@@ -100,23 +100,22 @@ fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions(BTreeMap<(Bytes, Bytes), i32>);
 
-const READ: i32 = 0;
-const WRITE: i32 = 1;
-const BOTH: i32 = 2;
-
 impl Permissions {
     /// The union of a role's permissions.
     #[must_use]
     pub fn of(stored: &[Permission]) -> Self {
         let mut union = BTreeMap::new();
         for permission in stored {
-            if !matches!(permission.kind, READ | WRITE | BOTH) {
+            if !matches!(
+                permission.kind,
+                Permission::READ | Permission::WRITE | Permission::BOTH
+            ) {
                 continue;
             }
             let range = (permission.key.clone(), permission.range_end.clone());
             let kind = union.entry(range).or_insert(permission.kind);
             if *kind != permission.kind {
-                *kind = BOTH;
+                *kind = Permission::BOTH;
             }
         }
         Self(union)

@@ -15,9 +15,9 @@ mod tests;
 pub use change::AuthChange;
 pub(super) use former::FormerRecords;
 pub use former::{Former, FormerParts};
-pub(super) use permitted::{Access, Refusal, Right};
+pub(super) use permitted::{Access, Right};
 pub(super) use requests::{AdminRequest, decide};
 pub use state::{AuthState, Login, Password, Permission, Role, User};
 
 /// The user and the role that auth cannot be enabled without, and that may do everything.
-const ROOT: &str = "root";
+pub const ROOT: &str = "root";

@@ -3,14 +3,12 @@
 use bytes::Bytes;
 
 use super::interval::{self, Interval};
-use super::state::{AuthState, User};
+use super::state::{AuthState, Permission, User};
 use super::tree::{Ties, Tree};
 use crate::pipeline::entry::Header;
+use crate::pipeline::resolve::error::NoEffect::{self, Because};
 use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::rules::Rules;
-
-/// Why a request is refused, as a fixed phrase.
-pub(in crate::pipeline::resolve) type Refusal = &'static str;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::pipeline::resolve) enum Right {
@@ -24,15 +22,11 @@ impl Right {
     /// True if a permission of this kind gives the right; undefined kinds give none.
     fn is_given_by(self, kind: i32) -> bool {
         match self {
-            Self::Read => kind == KIND_READ || kind == KIND_BOTH,
-            Self::Write => kind == KIND_WRITE || kind == KIND_BOTH,
+            Self::Read => matches!(kind, Permission::READ | Permission::BOTH),
+            Self::Write => matches!(kind, Permission::WRITE | Permission::BOTH),
         }
     }
 }
-
-const KIND_READ: i32 = 0;
-const KIND_WRITE: i32 = 1;
-const KIND_BOTH: i32 = 2;
 
 /// The credentials of one entry, held against the auth store as it is before the entry.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +40,7 @@ pub(in crate::pipeline::resolve) struct Access<'a> {
 
 impl Access<'_> {
     /// Whether users and roles may be changed. The auth revision does not matter.
-    pub(in crate::pipeline::resolve) fn admin(&self) -> Result<(), Refusal> {
+    pub(in crate::pipeline::resolve) fn admin(&self) -> Result<(), NoEffect> {
         if !self.auth.enabled {
             return Ok(());
         }
@@ -57,37 +51,36 @@ impl Access<'_> {
         if self.is_root(user) {
             return Ok(());
         }
-        Err(user.map_or("user name not found", |_| DENIED))
+        Err(user.map_or(Because("user name not found"), |_| DENIED))
     }
 
     fn is_root(&self, user: Option<&User>) -> bool {
         self.root.unwrap_or_else(|| user.is_some_and(User::is_root))
     }
 
-    /// Whether the keys that `key` and `range_end` name may be read or written; the outer error is
-    /// that this is not known.
+    /// Whether the keys that `key` and `range_end` name may be read or written.
     pub(in crate::pipeline::resolve) fn keys(
         &self,
         key: &Bytes,
         range_end: &Bytes,
         right: Right,
-    ) -> Result<Result<(), Refusal>, ResolveProblem> {
+    ) -> Result<(), NoEffect> {
         if !self.auth.enabled {
-            return Ok(Ok(()));
+            return Ok(());
         }
         if self.header.auth_revision == 0 {
-            return Ok(Err(USER_EMPTY));
+            return Err(USER_EMPTY);
         }
         if self.header.auth_revision < self.auth.revision {
-            return Ok(Err("auth revision is old"));
+            return Err(Because("auth revision is old"));
         }
         let user = self.auth.users.get(&self.header.username);
         if self.is_root(user) {
-            return Ok(Ok(()));
+            return Ok(());
         }
         match user {
-            Some(user) if self.is_permitted(user, key, range_end, right)? => Ok(Ok(())),
-            Some(_) | None => Ok(Err(DENIED)),
+            Some(user) if self.is_permitted(user, key, range_end, right)? => Ok(()),
+            Some(_) | None => Err(DENIED),
         }
     }
 
@@ -132,5 +125,5 @@ impl Access<'_> {
     }
 }
 
-const USER_EMPTY: Refusal = "user name is empty";
-const DENIED: Refusal = "permission denied";
+const USER_EMPTY: NoEffect = Because("user name is empty");
+const DENIED: NoEffect = Because("permission denied");

@@ -11,6 +11,7 @@ use super::{ROOT, order};
 use crate::etcd::base64;
 use crate::etcd::pb::etcdpb;
 use crate::etcd::secret::Secret;
+use crate::pipeline::resolve::error::NoEffect::{self, Because, Problem};
 use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::rules::Rules;
 
@@ -30,8 +31,7 @@ pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
     RevokePermission(&'a etcdpb::AuthRoleRevokePermissionRequest),
 }
 
-pub(in crate::pipeline::resolve) type Decided =
-    Result<Result<AuthChange, &'static str>, ResolveProblem>;
+type Decided = Result<AuthChange, NoEffect>;
 
 pub(in crate::pipeline::resolve) fn decide(
     auth: &AuthState,
@@ -39,20 +39,20 @@ pub(in crate::pipeline::resolve) fn decide(
     request: AdminRequest<'_>,
 ) -> Decided {
     if auth.revision == u64::MAX {
-        return Err(ResolveProblem::Overflow("the auth revision"));
+        return Err(Problem(ResolveProblem::Overflow("the auth revision")));
     }
     match request {
-        AdminRequest::Enable => Ok(enable(auth)),
-        AdminRequest::Disable => Ok(disable(auth)),
+        AdminRequest::Enable => enable(auth),
+        AdminRequest::Disable => disable(auth),
         AdminRequest::AddUser(r) => add_user(auth, rules, r),
-        AdminRequest::DeleteUser(r) => Ok(delete_user(auth, &r.name)),
+        AdminRequest::DeleteUser(r) => delete_user(auth, &r.name),
         AdminRequest::ChangePassword(r) => change_password(auth, rules, r),
-        AdminRequest::GrantRole(r) => Ok(grant_role(auth, &r.user, &r.role)),
-        AdminRequest::RevokeRole(r) => Ok(revoke_role(auth, &r.name, &r.role)),
-        AdminRequest::AddRole(r) => Ok(add_role(auth, &r.name)),
-        AdminRequest::DeleteRole(r) => Ok(delete_role(auth, &r.role)),
+        AdminRequest::GrantRole(r) => grant_role(auth, &r.user, &r.role),
+        AdminRequest::RevokeRole(r) => revoke_role(auth, &r.name, &r.role),
+        AdminRequest::AddRole(r) => add_role(auth, &r.name),
+        AdminRequest::DeleteRole(r) => delete_role(auth, &r.role),
         AdminRequest::GrantPermission(r) => grant_permission(auth, rules, r),
-        AdminRequest::RevokePermission(r) => Ok(revoke_permission(auth, r)),
+        AdminRequest::RevokePermission(r) => revoke_permission(auth, r),
     }
 }
 
@@ -77,13 +77,16 @@ fn set_role(auth: &AuthState, name: &str, role: Option<Role>) -> AuthChange {
     }
 }
 
-fn enable(auth: &AuthState) -> Result<AuthChange, &'static str> {
+fn enable(auth: &AuthState) -> Decided {
     if auth.enabled {
-        return Err("auth is enabled already");
+        return Err(Because("auth is enabled already"));
     }
-    let root = auth.users.get(ROOT).ok_or("root user does not exist")?;
+    let root = auth
+        .users
+        .get(ROOT)
+        .ok_or(Because("root user does not exist"))?;
     if !root.is_root() {
-        return Err("root user does not have root role");
+        return Err(Because("root user does not have root role"));
     }
     // The only change that leaves the auth revision as it is.
     Ok(AuthChange {
@@ -93,9 +96,9 @@ fn enable(auth: &AuthState) -> Result<AuthChange, &'static str> {
     })
 }
 
-fn disable(auth: &AuthState) -> Result<AuthChange, &'static str> {
+fn disable(auth: &AuthState) -> Decided {
     if !auth.enabled {
-        return Err("auth is disabled already");
+        return Err(Because("auth is disabled already"));
     }
     Ok(AuthChange {
         enabled: false,
@@ -107,31 +110,28 @@ fn disable(auth: &AuthState) -> Result<AuthChange, &'static str> {
 fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddRequest) -> Decided {
     let name = &request.name;
     if name.is_empty() {
-        return Ok(Err("user name is empty"));
+        return Err(Because("user name is empty"));
     }
     if auth.users.contains_key(name) {
-        return Ok(Err("user name already exists"));
+        return Err(Because("user name already exists"));
     }
     let login = match &request.options {
         Some(options) if options.no_password => Login::NoPassword,
         Some(_) | None => Login::Password,
     };
     let password = if login == Login::NoPassword {
-        Some(Password::None)
+        Password::None
     } else if request.options.is_none() && !rules.optionless_user_gets_password {
-        Some(Password::Hash(Secret::new("")))
+        Password::Hash(Secret::new(""))
     } else {
         password(rules, &request.password, &request.hashed_password)?
-    };
-    let Some(password) = password else {
-        return Ok(Err(NO_HASH));
     };
     let user = User {
         password,
         login,
         roles: Vec::new(),
     };
-    Ok(Ok(set_user(auth, name, Some(user))))
+    Ok(set_user(auth, name, Some(user)))
 }
 
 fn change_password(
@@ -140,45 +140,40 @@ fn change_password(
     request: &etcdpb::AuthUserChangePasswordRequest,
 ) -> Decided {
     let name = &request.name;
-    let Some(user) = auth.users.get(name) else {
-        return Ok(Err(NO_USER));
-    };
+    let user = auth.users.get(name).ok_or(NO_USER)?;
     if user.login == Login::Unspecified && rules.optionless_change_crashes {
-        return Err(ResolveProblem::Poison(
+        return Err(Problem(ResolveProblem::Poison(
             "the password of a user stored by etcd 3.3 is changed",
-        ));
+        )));
     }
     let password = if rules.passwords_come_hashed && user.login == Login::NoPassword {
-        Some(Password::None)
+        Password::None
     } else {
         password(rules, &request.password, &request.hashed_password)?
-    };
-    let Some(password) = password else {
-        return Ok(Err(NO_HASH));
     };
     let user = User {
         password,
         ..user.clone()
     };
-    Ok(Ok(set_user(auth, name, Some(user))))
+    Ok(set_user(auth, name, Some(user)))
 }
 
-/// The password that a request sets; None if its hash cannot be read.
-fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Option<Password>, ResolveProblem> {
+/// The password that a request sets.
+fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Password, NoEffect> {
     if rules.passwords_come_hashed && (clear.is_empty() || !hashed.is_empty()) {
-        let hash = base64::decode(hashed);
-        return Ok(hash.map(|hash| Password::Hash(Secret::new(hash))));
+        let hash = base64::decode(hashed).ok_or(NO_HASH)?;
+        return Ok(Password::Hash(Secret::new(hash)));
     }
     if clear.len() > HASHED_BYTES_MAX {
-        return Err(ResolveProblem::Undecided(
+        return Err(Problem(ResolveProblem::Undecided(
             "whether a password of more than 72 bytes is refused depends on the build of etcd",
-        ));
+        )));
     }
     let clear = Bytes::copy_from_slice(clear.as_bytes());
-    Ok(Some(Password::Clear(Secret::new(clear))))
+    Ok(Password::Clear(Secret::new(clear)))
 }
 
-fn delete_user(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
+fn delete_user(auth: &AuthState, name: &str) -> Decided {
     if auth.enabled && name == ROOT {
         return Err(INVALID);
     }
@@ -188,13 +183,13 @@ fn delete_user(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str>
     Ok(set_user(auth, name, None))
 }
 
-fn grant_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthChange, &'static str> {
+fn grant_role(auth: &AuthState, name: &str, role: &str) -> Decided {
     let user = auth.users.get(name).ok_or(NO_USER)?;
     if role != ROOT && !auth.roles.contains_key(role) {
         return Err(NO_ROLE);
     }
     if user.roles.iter().any(|held| held == role) {
-        return Err("role is granted already");
+        return Err(Because("role is granted already"));
     }
     let mut user = user.clone();
     user.roles.push(role.to_owned());
@@ -202,12 +197,12 @@ fn grant_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthChange, &'
     Ok(set_user(auth, name, Some(user)))
 }
 
-fn revoke_role(auth: &AuthState, name: &str, role: &str) -> Result<AuthChange, &'static str> {
+fn revoke_role(auth: &AuthState, name: &str, role: &str) -> Decided {
     if auth.enabled && name == ROOT && role == ROOT {
         return Err(INVALID);
     }
     let user = auth.users.get(name).ok_or(NO_USER)?;
-    let user = without_role(user, role).ok_or("role is not granted")?;
+    let user = without_role(user, role).ok_or(Because("role is not granted"))?;
     Ok(set_user(auth, name, Some(user)))
 }
 
@@ -219,17 +214,17 @@ fn without_role(user: &User, role: &str) -> Option<User> {
     (user.roles.len() < before).then_some(user)
 }
 
-fn add_role(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
+fn add_role(auth: &AuthState, name: &str) -> Decided {
     if name.is_empty() {
-        return Err("role name is empty");
+        return Err(Because("role name is empty"));
     }
     if auth.roles.contains_key(name) {
-        return Err("role name already exists");
+        return Err(Because("role name already exists"));
     }
     Ok(set_role(auth, name, Some(Role::default())))
 }
 
-fn delete_role(auth: &AuthState, name: &str) -> Result<AuthChange, &'static str> {
+fn delete_role(auth: &AuthState, name: &str) -> Decided {
     if auth.enabled && name == ROOT {
         return Err(INVALID);
     }
@@ -253,40 +248,33 @@ fn grant_permission(
     let role = auth.roles.get(&request.name);
     let Some(perm) = &request.perm else {
         return match role {
-            Some(_) if !rules.missing_permission_refused => Err(ResolveProblem::Poison(
+            Some(_) if !rules.missing_permission_refused => Err(Problem(ResolveProblem::Poison(
                 "a permission is granted that is not given",
-            )),
-            Some(_) | None => Ok(Err("permission is not given")),
+            ))),
+            Some(_) | None => Err(Because("permission is not given")),
         };
     };
-    if rules.permission_ranges_validated && !is_valid_range(&perm.key, &perm.range_end) {
-        return Ok(Err(INVALID));
-    }
-    let Some(role) = role else {
-        return Ok(Err(NO_ROLE));
-    };
-    let mut role = role.clone();
     // Copied, so that a long-lived store does not hold on to the entry's buffer.
     let permission = Permission {
         kind: perm.perm_type,
         key: Bytes::copy_from_slice(&perm.key),
         range_end: Bytes::copy_from_slice(&perm.range_end),
     };
+    if rules.permission_ranges_validated && !permission.has_valid_range() {
+        return Err(INVALID);
+    }
+    let mut role = role.ok_or(NO_ROLE)?.clone();
     order::grant(&mut role, permission)?;
-    Ok(Ok(set_role(auth, &request.name, Some(role))))
-}
-
-fn is_valid_range(key: &Bytes, range_end: &Bytes) -> bool {
-    !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)
+    Ok(set_role(auth, &request.name, Some(role)))
 }
 
 fn revoke_permission(
     auth: &AuthState,
     request: &etcdpb::AuthRoleRevokePermissionRequest,
-) -> Result<AuthChange, &'static str> {
+) -> Decided {
     let mut role = auth.roles.get(&request.role).ok_or(NO_ROLE)?.clone();
     if !order::revoke(&mut role, &request.key, &request.range_end) {
-        return Err("permission is not granted to the role");
+        return Err(Because("permission is not granted to the role"));
     }
     Ok(set_role(auth, &request.role, Some(role)))
 }
@@ -294,7 +282,7 @@ fn revoke_permission(
 /// The longest input of bcrypt; newer builds refuse more, older ones cut it off.
 const HASHED_BYTES_MAX: usize = 72;
 
-const NO_USER: &str = "user name not found";
-const NO_ROLE: &str = "role name not found";
-const NO_HASH: &str = "password hash cannot be read";
-const INVALID: &str = "invalid auth management";
+const NO_USER: NoEffect = Because("user name not found");
+const NO_ROLE: NoEffect = Because("role name not found");
+const NO_HASH: NoEffect = Because("password hash cannot be read");
+const INVALID: NoEffect = Because("invalid auth management");

@@ -198,3 +198,17 @@ pub struct Permission {
     /// As in requests: empty for one key, one zero byte for no end.
     pub range_end: Bytes,
 }
+
+impl Permission {
+    pub const READ: i32 = 0;
+    pub const WRITE: i32 = 1;
+    pub const BOTH: i32 = 2;
+
+    /// False without a key, or for an inverted range. Older releases stored such permissions, and
+    /// later ones refuse to grant them.
+    #[must_use]
+    pub fn has_valid_range(&self) -> bool {
+        let Self { key, range_end, .. } = self;
+        !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)
+    }
+}
