@@ -5,6 +5,7 @@ use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Problem};
 use super::error::{ResolveProblem, ShownKey};
+use super::rules::Rules;
 use super::state::PrimaryState;
 use super::txn::{self, Applier, Step};
 use super::{auth, lease};
@@ -13,16 +14,16 @@ use crate::etcd::ids::{LeaseId, Revision};
 /// Decides the effect of a request on `state`, as a member of this view applies it.
 pub(super) fn decide(
     state: &PrimaryState,
+    rules: &Rules,
     values: &Values,
     request: Class<'_>,
     view: Applier,
 ) -> Result<Effect, NoEffect> {
-    let rules = &state.settings.rules;
     match request {
-        Class::Put(put) => txn::run(state, &[Step::Put(put)], view),
-        Class::DeleteRange(delete) => txn::run(state, &[Step::Delete(delete)], view),
-        Class::Txn(txn) => txn::run(state, &txn::plan(state, values, txn)?, view),
-        Class::Compaction(compaction) => compact(state, Revision(compaction.revision)),
+        Class::Put(put) => txn::run(state, rules, &[Step::Put(put)], view),
+        Class::DeleteRange(delete) => txn::run(state, rules, &[Step::Delete(delete)], view),
+        Class::Txn(txn) => txn::run(state, rules, &txn::plan(state, values, txn)?, view),
+        Class::Compaction(compaction) => compact(state, rules, Revision(compaction.revision)),
         Class::LeaseGrant(grant) => lease::grant(state, grant),
         Class::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
         Class::LeaseCheckpoint(checkpoint) => {
@@ -38,7 +39,7 @@ pub(super) fn decide(
     }
 }
 
-fn compact(state: &PrimaryState, revision: Revision) -> Result<Effect, NoEffect> {
+fn compact(state: &PrimaryState, rules: &Rules, revision: Revision) -> Result<Effect, NoEffect> {
     if revision <= state.position.compact_revision {
         return Err(Because("compacted already"));
     }
@@ -46,7 +47,7 @@ fn compact(state: &PrimaryState, revision: Revision) -> Result<Effect, NoEffect>
         return Err(Because("compaction at a future revision"));
     }
     let lost = state.reput_at(revision);
-    match lost.filter(|_| state.settings.rules.compaction_loses_reputs) {
+    match lost.filter(|_| rules.compaction_loses_reputs) {
         None => Ok(Effect::Compact(revision)),
         Some((keys, first)) => Err(Problem(ResolveProblem::CompactionLosesKeys {
             revision,

@@ -10,6 +10,7 @@ use super::effect::Decision;
 use super::error::{NoEffect, ResolveProblem};
 use super::guard::Guard;
 use super::resolved::{Cause, Disagreement};
+use super::rules::Rules;
 use super::state::PrimaryState;
 use super::txn::Applier;
 use crate::etcd::pb::etcdpb::request_op::Request;
@@ -24,23 +25,21 @@ pub(super) struct Decided {
 
 /// Decides an entry as all releases do that may have applied it.
 pub(super) fn decide(
-    state: &mut PrimaryState,
+    state: &PrimaryState,
     values: &Values,
     entry: &Entry,
 ) -> Result<Decided, ResolveProblem> {
-    let mut decided = decide_by_rules(state, values, entry);
-    let Some((one, others)) = state.releases.take() else {
+    let mut decided = decide_by_rules(state, &state.settings.rules, values, entry);
+    let Some((one, others)) = &state.releases else {
         return decided;
     };
     let is_about_patches = is_about_patches(state, entry);
     let mut lines = BTreeSet::from([one.line()]);
-    for (other, rules) in &others {
+    for (other, rules) in others {
         if !lines.insert(other.line()) && !is_about_patches {
             continue;
         }
-        let ours = std::mem::replace(&mut state.settings.rules, *rules);
-        let theirs = decide_by_rules(state, values, entry);
-        state.settings.rules = ours;
+        let theirs = decide_by_rules(state, rules, values, entry);
         decided = match (decided, theirs) {
             (Ok(ours), Ok(theirs)) if needs_more(&ours.decision, &theirs.decision) => {
                 Ok(needs(ours.decision, theirs.decision))
@@ -48,13 +47,11 @@ pub(super) fn decide(
             (Ok(ours), Ok(theirs)) if ours.decision.agrees_with(&theirs.decision) => Ok(ours),
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
             _ => {
-                let other = *other;
-                decided = Err(ResolveProblem::ReleasesDiffer { one, other });
-                break;
+                let (one, other) = (*one, *other);
+                return Err(ResolveProblem::ReleasesDiffer { one, other });
             }
         };
     }
-    state.releases = Some((one, others));
     decided
 }
 
@@ -84,20 +81,22 @@ impl PrimaryState {
     }
 }
 
-/// Decides an entry by the rules in the settings.
+/// Decides an entry by the rules of one release.
 pub(super) fn decide_by_rules(
     state: &PrimaryState,
+    rules: &Rules,
     values: &Values,
     entry: &Entry,
 ) -> Result<Decided, ResolveProblem> {
-    if entry.left_out.fields && !state.settings.rules.unknown_fields_ignored {
+    if entry.left_out.fields && !rules.unknown_fields_ignored {
         return Err(FIELD_UNKNOWN);
     }
-    let views = views(state, Class::of(&entry.op));
-    let candidates = state.alarms.candidates(&state.settings.rules);
+    let views = views(state, rules, Class::of(&entry.op));
+    let candidates = state.alarms.candidates(rules);
     let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
     let way = |view, layers, root| Guard {
         state,
+        rules,
         layers,
         view,
         root,
@@ -117,7 +116,7 @@ pub(super) fn decide_by_rules(
         let halt = (!views.is_decidable).then_some(VIEW_UNKNOWN);
         (way(view, *reference, None), Cause::TopLevelRange, halt)
     });
-    let by_record = former_root(state, entry).map(|root| {
+    let by_record = former_root(state, rules, entry).map(|root| {
         let halt = root.then_some(RECORD_UNKNOWN);
         (
             way(views.reference, *reference, Some(root)),
@@ -147,9 +146,9 @@ pub(super) fn decide_by_rules(
 }
 
 /// Whether the requester has role root in another record that members may see.
-fn former_root(state: &PrimaryState, entry: &Entry) -> Option<bool> {
+fn former_root(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option<bool> {
     let name = &entry.header.username;
-    let is_seen = state.settings.rules.former_records_seen && state.former.may_be_seen(name);
+    let is_seen = rules.former_records_seen && state.former.may_be_seen(name);
     if !is_seen || !state.auth.is_enabled() {
         return None;
     }
@@ -163,7 +162,7 @@ fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision
         if entry.left_out.text && sets_text(request) {
             return Err(NoEffect::Problem(NO_TEXT));
         }
-        backend::decide(way.state, values, request, way.view)
+        backend::decide(way.state, way.rules, values, request, way.view)
     });
     match effect {
         Ok(effect) => Ok(Decision::Effect(effect)),
@@ -192,8 +191,8 @@ struct Views {
     is_decidable: bool,
 }
 
-fn views(state: &PrimaryState, request: Class<'_>) -> Views {
-    let is_stripped = state.settings.rules.others_drop_ranges && has_top_level_range(request);
+fn views(state: &PrimaryState, rules: &Rules, request: Class<'_>) -> Views {
+    let is_stripped = rules.others_drop_ranges && has_top_level_range(request);
     if !is_stripped {
         return Views {
             reference: Applier::Proposer,

@@ -35,9 +35,9 @@ pub enum Settled {
 }
 
 impl PrimaryState {
-    /// Leaves the state as it is. `later` has None for an entry that may change the rules.
+    /// `later` has None for an entry that may change the rules.
     pub fn settle(
-        &mut self,
+        &self,
         entry: &Entry,
         later: impl Iterator<Item = Option<Entry>>,
         values: &Values,
@@ -56,11 +56,9 @@ impl PrimaryState {
         entry: &Entry,
         values: &Values,
     ) -> Result<Resolution, ResolveError> {
-        let releases = self.releases.take();
-        let usual = std::mem::replace(&mut self.settings.rules, rules);
-        let resolution = self.resolve_with(entry, values);
-        (self.releases, self.settings.rules) = (releases, usual);
-        resolution
+        self.decide_and_apply(entry, values, |state| {
+            decide_by_rules(state, &rules, values, entry)
+        })
     }
 
     /// True if `write` does all that `part` does.
@@ -90,7 +88,7 @@ struct Ways {
 impl Trial<'_> {
     fn run(
         &self,
-        state: &mut PrimaryState,
+        state: &PrimaryState,
         entry: &Entry,
         later: impl Iterator<Item = Option<Entry>>,
     ) -> Result<Rules, Settled> {
@@ -106,7 +104,7 @@ impl Trial<'_> {
 
     fn is_maker(
         &self,
-        state: &mut PrimaryState,
+        state: &PrimaryState,
         entry: &Entry,
         found: &Evidence,
         mut later: impl Iterator<Item = Option<Entry>>,
@@ -121,7 +119,7 @@ impl Trial<'_> {
             if copy.is_none() && is_repeat(entry, &next) {
                 continue;
             }
-            let refused = copy.as_mut().unwrap_or(state);
+            let refused = copy.as_ref().unwrap_or(state);
             let ways = self.ways(refused, &next)?;
             let Some((_, effect)) = ways.effect else {
                 continue;
@@ -151,15 +149,14 @@ impl Trial<'_> {
         found.ok_or_else(|| Settled::NeedsEvidence(Box::new(write.clone())))
     }
 
-    fn ways(&self, state: &mut PrimaryState, entry: &Entry) -> Result<Ways, Settled> {
-        let usual = state.settings.rules;
+    fn ways(&self, state: &PrimaryState, entry: &Entry) -> Result<Ways, Settled> {
         let others = state.releases.iter().flat_map(|(_, others)| others);
-        let all: Vec<Rules> = others.map(|(_, rules)| *rules).chain([usual]).collect();
         let mut ways = Ways::default();
-        for rules in all {
-            state.settings.rules = rules;
-            let decided = decide_by_rules(state, self.values, entry);
-            state.settings.rules = usual;
+        for rules in others
+            .map(|(_, rules)| *rules)
+            .chain([state.settings.rules])
+        {
+            let decided = decide_by_rules(state, &rules, self.values, entry);
             // The caller halts with the reason for which it asked.
             match decided.map_err(|_| Settled::Never)?.decision {
                 Decision::Nothing(_) => ways.refusal = Some(rules),

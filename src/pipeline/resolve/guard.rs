@@ -9,6 +9,7 @@ use super::alarm::Layers;
 use super::auth::{Access, Right};
 use super::class::Class;
 use super::error::NoEffect::{self, Because};
+use super::rules::Rules;
 use super::state::PrimaryState;
 use super::txn::Applier;
 use crate::etcd::ids::LeaseId;
@@ -22,6 +23,7 @@ type Checked = Result<(), NoEffect>;
 pub(super) struct Guard<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
+    pub(super) rules: &'a Rules,
     pub(super) layers: Layers,
     pub(super) view: Applier,
     /// Whether the requester has role root, if members see an older record.
@@ -33,7 +35,7 @@ impl Guard<'_> {
     pub(super) fn check(&self, request: Class<'_>, header: &Header) -> Checked {
         let access = Access {
             auth: &self.state.auth,
-            rules: &self.state.settings.rules,
+            rules: self.rules,
             header,
             root: self.root,
         };
@@ -70,7 +72,7 @@ impl Guard<'_> {
 
     /// True if the Txn has a put in either branch, which always costs something.
     fn has_put(&self, txn: &TxnRequest) -> bool {
-        let nested_cost = self.state.settings.rules.nested_puts_cost;
+        let nested_cost = self.rules.nested_puts_cost;
         let mut ops = txn.success.iter().chain(&txn.failure);
         ops.any(|op| match &op.request {
             Some(Request::RequestPut(_)) => true,

@@ -60,7 +60,7 @@ pub use state::{DEFAULT_LEASE_TTL_MIN, KeyMeta, Lease, Position, PrimaryState, R
 use bytes::Bytes;
 
 use crate::pipeline::entry::Entry;
-use decide::decide;
+use decide::{Decided, decide};
 use effect::Decision;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +92,15 @@ impl PrimaryState {
         entry: &Entry,
         values: &Values,
     ) -> Result<Resolution, ResolveError> {
+        self.decide_and_apply(entry, values, |state| decide(state, values, entry))
+    }
+
+    fn decide_and_apply(
+        &mut self,
+        entry: &Entry,
+        values: &Values,
+        decide: impl FnOnce(&Self) -> Result<Decided, ResolveProblem>,
+    ) -> Result<Resolution, ResolveError> {
         let failed = |problem| ResolveError {
             index: entry.index,
             kind: entry.op.kind(),
@@ -101,7 +110,7 @@ impl PrimaryState {
         if entry.index != expected {
             return Err(failed(ResolveProblem::OutOfOrder { expected }));
         }
-        let decided = decide(self, values, entry).map_err(failed)?;
+        let decided = decide(self).map_err(failed)?;
         let before = self.told.clone().unwrap_or_else(|| self.side());
         let (outcome, mut change) = match decided.decision {
             Decision::Nothing(reason) => (EntryOutcome::None(reason), Change::default()),

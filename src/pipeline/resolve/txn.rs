@@ -9,6 +9,7 @@ use super::digest::Values;
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because, Needs, Problem};
 use super::error::ResolveProblem;
+use super::rules::Rules;
 use super::state::PrimaryState;
 use super::write::EntryWriter;
 use crate::etcd::ids::LeaseId;
@@ -111,6 +112,7 @@ fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
 /// The writes of these steps, unless a member of this view refuses one of them, and so all.
 pub(super) fn run(
     state: &PrimaryState,
+    rules: &Rules,
     steps: &[Step<'_>],
     view: Applier,
 ) -> Result<Effect, NoEffect> {
@@ -136,7 +138,7 @@ pub(super) fn run(
             Step::Range {
                 request,
                 is_nested: true,
-            } if state.settings.rules.undefined_sort_crashes && is_unsortable(request) => {
+            } if rules.undefined_sort_crashes && is_unsortable(request) => {
                 return Err(Problem(UNSORTABLE));
             }
             Step::Range { .. } => {}
