@@ -69,10 +69,10 @@ pub struct Started {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Judges {
-    pub(super) span: Span,
+struct Judges {
+    span: Span,
     /// Any release may have applied it, and an answer that is under way will tell.
-    pub(super) is_open: bool,
+    is_open: bool,
 }
 
 /// How the primary applies entries.
@@ -147,9 +147,9 @@ impl Pipeline {
         let index = self.state.position().index;
         let releases = self.resolver.releases.get_or_insert_with(|| {
             let span = before.unwrap_or(seen.running);
-            (Releases::new(span, voters, index), None)
+            Releases::new(span, voters, index)
         });
-        releases.0.answers = seen.answers;
+        releases.answers = seen.answers;
     }
 }
 
@@ -157,14 +157,14 @@ impl Resolver {
     /// The releases that may apply the next entry; none if only the rules are known.
     #[must_use]
     pub fn releases(&self) -> Option<Span> {
-        self.releases.as_ref().map(|(releases, _)| releases.span())
+        self.releases.as_ref().map(Releases::span)
     }
 
     /// The members that must be asked for their release.
     #[must_use]
     pub fn unknown_members(&self) -> BTreeMap<MemberId, Started> {
         let releases = self.releases.as_ref();
-        releases.map_or_else(BTreeMap::new, |(releases, _)| releases.unknown())
+        releases.map_or_else(BTreeMap::new, Releases::unknown)
     }
 
     /// Resolves the next entry, with the values that were read for it; none if it will be known
@@ -183,15 +183,13 @@ impl Resolver {
                     Ahead::Never => return self.ask_primary(state, entry, error),
                 },
                 resolution => {
-                    if let Some((releases, _)) = &mut self.releases
-                        && let Some(member) = entry.op.started_member()
-                    {
-                        releases.note_start(member, entry.index);
-                    }
-                    if let Some((releases, _)) = &mut self.releases
-                        && let Some(version) = entry.op.cluster_version()
-                    {
-                        releases.note_cluster_version(version);
+                    if let Some(releases) = &mut self.releases {
+                        if let Some(member) = entry.op.started_member() {
+                            releases.note_start(member, entry.index);
+                        }
+                        if let Some(version) = entry.op.cluster_version() {
+                            releases.note_cluster_version(version);
+                        }
                     }
                     return Ok(Some(resolution?));
                 }
@@ -206,20 +204,20 @@ impl Resolver {
         state: &mut PrimaryState,
         index: RaftIndex,
     ) -> Result<bool, UnknownVersion> {
-        let Some((releases, last)) = &mut self.releases else {
+        let Some(releases) = &mut self.releases else {
             return Ok(false);
         };
         let judges = releases.of(index);
-        if *last != Some(judges) {
+        if releases.in_force != Some(judges) {
             state.set_releases(&judges.versions())?;
-            *last = Some(judges);
+            releases.in_force = Some(judges);
         }
         Ok(judges.is_open)
     }
 
     /// Searches the entries after the next one for evidence of the release that applied it.
     fn look_ahead(&mut self, is_open: bool) -> Ahead {
-        let Some((releases, _)) = &mut self.releases else {
+        let Some(releases) = &mut self.releases else {
             return Ahead::Never;
         };
         if is_open {
@@ -262,9 +260,11 @@ pub(super) struct Releases {
     members: BTreeMap<MemberId, Member>,
     /// In their order.
     answers: Vec<ReleaseAnswer>,
+    /// Those whose rules the state was given last.
+    in_force: Option<Judges>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Member {
     /// The releases that it runs, or ran before its last start; none if it does not count.
     runs: Option<Span>,
@@ -307,6 +307,7 @@ impl Releases {
             voters: voters.iter().copied().collect(),
             members: voters.iter().map(|id| (*id, member)).collect(),
             answers: Vec::new(),
+            in_force: None,
         }
     }
 
@@ -339,11 +340,7 @@ impl Releases {
             return;
         }
         for id in &self.voters {
-            let member = self.members.entry(*id).or_insert(Member {
-                runs: None,
-                started: None,
-                is_logged: false,
-            });
+            let member = self.members.entry(*id).or_default();
             member
                 .runs
                 .get_or_insert(self.before.and(Span::one(version)));
@@ -410,7 +407,7 @@ impl Releases {
 
     /// The releases that may have applied the entry at `index`, which comes after all others so
     /// far.
-    pub(super) fn of(&mut self, index: RaftIndex) -> Judges {
+    fn of(&mut self, index: RaftIndex) -> Judges {
         let (mut span, mut is_open) = (None, false);
         for (id, member) in &mut self.members {
             let mut runs = member.runs;

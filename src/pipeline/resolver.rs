@@ -9,7 +9,7 @@ use raft::eraftpb::ConfState;
 use super::entry::{self, Committed, Entry, Op};
 use super::inquiry::Inquiry;
 use super::plan::{Update, UpdateOrigin};
-use super::releases::{Judges, Releases};
+use super::releases::Releases;
 use super::resolve::{
     self, Disagreement, EntryOutcome, PrimaryState, Resolution, Resolved, ShownKey, Values,
 };
@@ -43,7 +43,7 @@ pub struct Resolver {
     pub(super) values: Values,
     pub(super) inquiry: Inquiry,
     /// None if the rules are given, and not found out.
-    pub(super) releases: Option<(Releases, Option<Judges>)>,
+    pub(super) releases: Option<Releases>,
     /// The end of this freeze was looked for in all entries before this one.
     pub(super) thaw: (MemberId, RaftIndex),
     /// Bytes of the entries that were resolved since the last batch.
@@ -121,7 +121,7 @@ impl Resolver {
         }
         if let Some(members) = &members {
             state.set_voters(members.voters.len());
-            if let Some((releases, _)) = &mut self.releases {
+            if let Some(releases) = &mut self.releases {
                 releases.set_voters(&members.voters);
             }
         }
