@@ -54,9 +54,7 @@ impl Prefixes {
             region.into_iter().for_each(|range| keys.insert(range));
         }
         if self.include.is_empty() {
-            everything()
-                .into_iter()
-                .for_each(|range| keys.insert(range));
+            keys = everything().into_iter().collect();
         }
         let included = keys.clone();
         for prefix in &self.exclude {

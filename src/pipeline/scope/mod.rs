@@ -43,8 +43,8 @@ pub struct Scope {
     prefixes: Prefixes,
     /// By their primary keys.
     parts: Vec<Part>,
-    /// Places in `parts`, by their standby keys.
-    by_standby: Vec<usize>,
+    /// The same, by their standby keys.
+    by_standby: Vec<Part>,
     /// All standby keys, those that touch as one range.
     standby: Vec<KeyRange>,
 }
@@ -63,8 +63,9 @@ impl Scope {
         prefixes.check()?;
         let keys = prefixes.keys()?;
         let parts = parts(&prefixes, keys)?;
-        check_targets(&parts)?;
-        Ok(Self::of(prefixes.canonical(), parts))
+        let scope = Self::of(prefixes.canonical(), parts);
+        check_targets(&scope.by_standby)?;
+        Ok(scope)
     }
 
     /// Every key, under its own name.
@@ -75,11 +76,11 @@ impl Scope {
     }
 
     fn of(prefixes: Prefixes, mut parts: Vec<Part>) -> Self {
+        let mut by_standby = parts.clone();
+        by_standby.sort_by(|a, b| a.standby.start().cmp(b.standby.start()));
         parts.sort_by(|a, b| a.primary.start().cmp(b.primary.start()));
-        let mut by_standby: Vec<usize> = (0..parts.len()).collect();
-        by_standby.sort_by_key(|place| parts.get(*place).map(|part| part.standby.start()));
         let mut standby: Vec<KeyRange> = Vec::new();
-        for part in by_standby.iter().filter_map(|place| parts.get(*place)) {
+        for part in &by_standby {
             match standby.last_mut() {
                 Some(last) if last.end() == Some(part.standby.start()) => {
                     *last = last.hull(&part.standby);
@@ -122,13 +123,9 @@ impl Scope {
     /// The primary's name of the standby's `key`; None if the key is not in scope.
     #[must_use]
     pub fn to_primary(&self, key: &Bytes) -> Option<Bytes> {
-        let starts_before = |place: &usize| {
-            let part = self.parts.get(*place);
-            part.is_some_and(|part| part.standby.start() <= key)
-        };
-        let after = self.by_standby.partition_point(starts_before);
-        let place = self.by_standby.get(after.checked_sub(1)?)?;
-        let part = self.parts.get(*place)?;
+        let parts = &self.by_standby;
+        let after = parts.partition_point(|part| part.standby.start() <= key);
+        let part = parts.get(after.checked_sub(1)?)?;
         let Rewrite { from, to } = &part.rewrite;
         part.standby.contains(key).then(|| renamed(key, to, from))
     }
@@ -263,11 +260,9 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
 }
 
 /// Sees to it that no name on the standby is given twice, or ours.
-fn check_targets(parts: &[Part]) -> Result<(), ScopeError> {
+fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
     let ours = reserved::range();
-    let mut by_standby: Vec<&Part> = parts.iter().collect();
-    by_standby.sort_by(|a, b| a.standby.start().cmp(b.standby.start()));
-    for part in &by_standby {
+    for part in by_standby {
         if let Some(shared) = part.standby.intersection(&ours) {
             let rewrite = part.rewrite.clone();
             let name = shared.start().clone();
