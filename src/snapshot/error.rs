@@ -25,3 +25,14 @@ pub enum DatabaseError {
     )]
     OddLength(u64),
 }
+
+impl DatabaseError {
+    pub(super) fn record(
+        bucket: &'static str,
+        element: bbolt::Element<'_>,
+        flaw: store::Flaw,
+    ) -> Self {
+        let at = element.value_at;
+        Self::Record { bucket, at, flaw }
+    }
+}

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::bbolt::{Database, Order, PageSource};
 use super::error::DatabaseError;
-use super::store::{Flaw, KeyRecord, RecordKey};
+use super::read::Buckets;
+use super::store::{KeyRecord, RecordKey};
 use crate::etcd::ids::{LeaseId, Revision};
 
 /// The changes of one revision.
@@ -34,28 +35,18 @@ pub fn revisions<S: PageSource>(
     mut visit: impl FnMut(Made),
 ) -> Result<(), DatabaseError> {
     let database = Database::open(source)?;
-    let (mut walker, buckets) = database.buckets()?;
-    let bucket = buckets
-        .into_iter()
-        .find(|named| &*named.name == BUCKET.as_bytes());
-    let bucket = bucket.ok_or(DatabaseError::NoBucket(BUCKET))?.bucket;
     let mut open: Option<Made> = None;
-    walker.walk(bucket, Order::Key, |element| {
-        let flawed = |flaw: Flaw| DatabaseError::Record {
-            bucket: BUCKET,
-            at: element.value_at,
-            flaw,
-        };
-        let at = RecordKey::parse(element.key).map_err(flawed)?;
+    Buckets::of(&database)?.each("key", Order::Key, |element| {
+        let at = RecordKey::parse(element.key)?;
         // The record of `snapshot restore --bump-revision` changes no key.
         if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
             return Ok(());
         }
-        let record = KeyRecord::decode(element.value).map_err(flawed)?;
+        let record = KeyRecord::decode(element.value)?;
         let kept = if at.is_tombstone {
             None
         } else {
-            record.check_put(at.main).map_err(flawed)?;
+            record.check_put(at.main)?;
             let value = element.value.get(record.value_at..).unwrap_or_default();
             Some(KeyVersion {
                 created: record.created,
@@ -73,10 +64,8 @@ pub fn revisions<S: PageSource>(
             keys: BTreeMap::new(),
         });
         made.keys.insert(Bytes::copy_from_slice(record.key), kept);
-        Ok::<_, DatabaseError>(())
+        Ok(())
     })?;
     open.into_iter().for_each(visit);
     Ok(())
 }
-
-const BUCKET: &str = "key";

@@ -18,17 +18,12 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, storage_version, compaction) = buckets.meta()?;
-    let cluster = ClusterInfo {
-        storage_version,
-        ..buckets.cluster()?
-    };
-    let leases = buckets.leases()?;
+    let cluster = buckets.cluster(storage_version)?;
+    let mut leases = buckets.all("lease", store::lease)?;
+    // The order of ids differs from that of keys for negative ids.
+    leases.sort_unstable_by_key(|lease| lease.id);
     let auth = buckets.auth()?;
-    let mut alarms = Vec::new();
-    buckets.each("alarm", Order::Key, |element| {
-        alarms.push(store::alarm(element.key, element.value)?);
-        Ok(())
-    })?;
+    let mut alarms = buckets.all("alarm", store::alarm)?;
     alarms.sort_unstable();
     let keyspace = buckets.keyspace(compaction.revision())?;
     let first = Revision(1);
@@ -68,10 +63,7 @@ pub fn cluster<S: PageSource>(source: S) -> Result<ClusterInfo, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (_, storage_version, _) = buckets.meta()?;
-    Ok(ClusterInfo {
-        storage_version,
-        ..buckets.cluster()?
-    })
+    buckets.cluster(storage_version)
 }
 
 /// Reads only users and roles.
@@ -80,7 +72,7 @@ pub fn auth<S: PageSource>(source: S) -> Result<AuthState, DatabaseError> {
 }
 
 /// The buckets that were not read yet.
-struct Buckets<'a, S> {
+pub(super) struct Buckets<'a, S> {
     walker: Walker<'a, S>,
     unread: BTreeMap<Box<[u8]>, Bucket>,
 }
@@ -94,7 +86,7 @@ struct Keyspace {
 }
 
 impl<'a, S: PageSource> Buckets<'a, S> {
-    fn of(database: &'a Database<S>) -> Result<Self, DatabaseError> {
+    pub(super) fn of(database: &'a Database<S>) -> Result<Self, DatabaseError> {
         let (walker, buckets) = database.buckets()?;
         let buckets = buckets.into_iter().map(|named| (named.name, named.bucket));
         Ok(Self {
@@ -104,7 +96,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     }
 
     /// Reads a bucket, which every database of etcd has.
-    fn each(
+    pub(super) fn each(
         &mut self,
         name: &'static str,
         order: Order,
@@ -113,12 +105,22 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         let bucket = self.unread.remove(name.as_bytes());
         let bucket = bucket.ok_or(DatabaseError::NoBucket(name))?;
         self.walker.walk(bucket, order, |element| {
-            visit(element).map_err(|flaw| DatabaseError::Record {
-                bucket: name,
-                at: element.value_at,
-                flaw,
-            })
+            visit(element).map_err(|flaw| DatabaseError::record(name, element, flaw))
         })
+    }
+
+    /// Decodes each record of a bucket from its key and its value, in key order.
+    fn all<T>(
+        &mut self,
+        name: &'static str,
+        decode: impl Fn(&[u8], &[u8]) -> Result<T, Flaw>,
+    ) -> Result<Vec<T>, DatabaseError> {
+        let mut records = Vec::new();
+        self.each(name, Order::Key, |element| {
+            records.push(decode(element.key, element.value)?);
+            Ok(())
+        })?;
+        Ok(records)
     }
 
     fn meta(&mut self) -> Result<(Raft, Option<String>, Compaction), DatabaseError> {
@@ -148,19 +150,14 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok((raft, storage_version, compaction))
     }
 
-    fn cluster(&mut self) -> Result<ClusterInfo, DatabaseError> {
-        let mut cluster = ClusterInfo::default();
-        self.each("members", Order::Key, |element| {
-            cluster
-                .members
-                .push(store::member(element.key, element.value)?);
-            Ok(())
-        })?;
+    fn cluster(&mut self, storage_version: Option<String>) -> Result<ClusterInfo, DatabaseError> {
+        let mut cluster = ClusterInfo {
+            members: self.all("members", store::member)?,
+            removed: self.all("members_removed", |key, _| store::member_id(key))?,
+            storage_version,
+            ..ClusterInfo::default()
+        };
         cluster.members.sort_by_key(|member| member.id);
-        self.each("members_removed", Order::Key, |element| {
-            cluster.removed.push(store::member_id(element.key)?);
-            Ok(())
-        })?;
         cluster.removed.sort_unstable();
         self.each("cluster", Order::Key, |Element { key, value, .. }| {
             match key {
@@ -173,17 +170,6 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             Ok(())
         })?;
         Ok(cluster)
-    }
-
-    /// Ascending by id, which differs from key order for negative ids.
-    fn leases(&mut self) -> Result<Vec<store::LeaseRecord>, DatabaseError> {
-        let mut leases = Vec::new();
-        self.each("lease", Order::Key, |element| {
-            leases.push(store::lease(element.key, element.value)?);
-            Ok(())
-        })?;
-        leases.sort_unstable_by_key(|lease| lease.id);
-        Ok(leases)
     }
 
     fn auth(&mut self) -> Result<AuthState, DatabaseError> {
@@ -199,16 +185,12 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         })?;
         // A member that finds none begins with 1.
         let mut auth = AuthState::new(is_enabled, revision.max(1));
-        self.each("authUsers", Order::Key, |element| {
-            let (name, user) = store::user(element.key, element.value)?;
+        for (name, user) in self.all("authUsers", store::user)? {
             auth.insert_user(name, user);
-            Ok(())
-        })?;
-        self.each("authRoles", Order::Key, |element| {
-            let (name, role) = store::role(element.key, element.value)?;
+        }
+        for (name, role) in self.all("authRoles", store::role)? {
             auth.insert_role(name, role);
-            Ok(())
-        })?;
+        }
         Ok(auth)
     }
 

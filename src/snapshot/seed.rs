@@ -18,9 +18,10 @@ use std::io::{self, Seek, Write};
 
 use bytes::Bytes;
 
-use super::bbolt::{self, BboltWriter, Database, Element, Order, PageSource, Walker};
+use super::bbolt::{self, BboltWriter, Database, Order, PageSource, Walker};
 use super::contents::Contents;
-use super::store::{self, Flaw, KeyRecord, RecordKey};
+use super::error::DatabaseError;
+use super::store::{self, KeyRecord, RecordKey};
 use crate::etcd::ids::Revision;
 use crate::pipeline::reserved;
 
@@ -29,7 +30,7 @@ use crate::pipeline::reserved;
 pub enum SeedError {
     /// The primary's cannot be read.
     #[error(transparent)]
-    Read(#[from] super::DatabaseError),
+    Read(#[from] DatabaseError),
     /// The new one cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
@@ -121,7 +122,7 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         let mut bucket = self.writer.bucket("key");
         let mut next_sub = 0_i64;
         self.walker.walk(from, Order::Key, |element| {
-            let flawed = |flaw| SeedError::Read(flaw_at(&element, flaw));
+            let flawed = |flaw| DatabaseError::record("key", element, flaw);
             let at = RecordKey::parse(element.key).map_err(flawed)?;
             if at.main == revision {
                 next_sub = i64::from(at.sub) + 1;
@@ -138,14 +139,6 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
             bucket.put(&RecordKey::encode(revision, sub), &record)?;
         }
         Ok(bucket.finish()?)
-    }
-}
-
-fn flaw_at(element: &Element<'_>, flaw: Flaw) -> super::DatabaseError {
-    super::DatabaseError::Record {
-        bucket: "key",
-        at: element.value_at,
-        flaw,
     }
 }
 
