@@ -1,7 +1,5 @@
 //! Rebuilds the primary's state from the records of a ledger. Pure.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use super::part;
@@ -40,14 +38,11 @@ pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRang
 /// Reads the records in the order of their keys: first the base, then the journals.
 #[derive(Debug)]
 pub struct Loader {
-    stream: String,
-    place: LedgerExtent,
+    ledger: Ledger,
     state: PrimaryState,
+    /// The numbers of the next chunk and the next journal.
     chunks: u32,
     journals: u64,
-    base_bytes: u64,
-    journal_bytes: u64,
-    not_carried: BTreeSet<String>,
     /// Keys without a lease are left out.
     only_leased: bool,
 }
@@ -62,14 +57,10 @@ impl Loader {
         position: Position,
     ) -> Self {
         Self {
-            stream: stream.to_owned(),
             state: PrimaryState::new(settings, position),
             chunks: 0,
             journals: place.first_journal,
-            place,
-            base_bytes: 0,
-            journal_bytes: 0,
-            not_carried: BTreeSet::new(),
+            ledger: Ledger::found(stream, place),
             only_leased: false,
         }
     }
@@ -86,16 +77,16 @@ impl Loader {
     /// The key of the record that it needs next; None if it has all.
     #[must_use]
     pub fn next_key(&self) -> Option<Bytes> {
-        if self.chunks < self.place.base_chunks {
-            let generation = self.place.generation;
+        let (stream, place) = (&self.ledger.stream, self.ledger.place());
+        if self.chunks < place.base_chunks {
             return Some(reserved::ledger_chunk(
-                &self.stream,
-                generation,
+                stream,
+                place.generation,
                 self.chunks,
             ));
         }
-        (self.journals < self.place.next_journal)
-            .then(|| reserved::ledger_journal(&self.stream, self.journals))
+        let is_left = self.journals < place.next_journal;
+        is_left.then(|| reserved::ledger_journal(stream, self.journals))
     }
 
     /// Applies the record that lies under `key`.
@@ -105,23 +96,23 @@ impl Loader {
             return Err(Damaged::Missing(expected.unwrap_or_default()));
         }
         let bytes = u64::try_from(record.len()).unwrap_or(u64::MAX);
-        let kind = if self.chunks < self.place.base_chunks {
+        let kind = if self.chunks < self.ledger.place().base_chunks {
             let number = u64::from(self.chunks);
             self.chunks += 1;
-            self.base_bytes += bytes;
-            let generation = self.place.generation;
+            self.ledger.base_bytes += bytes;
+            let generation = self.ledger.place().generation;
             Kind::Chunk { generation, number }
         } else {
             let number = self.journals;
             self.journals += 1;
-            self.journal_bytes += bytes;
+            self.ledger.journal_bytes += bytes;
             Kind::Journal { number }
         };
         let change = record::open(kind, record).and_then(|body| part::decode(&body));
         let (mut change, not_carried) =
             change.map_err(|error| Damaged::Record(key.clone(), error))?;
         if let Some(users) = not_carried {
-            self.not_carried = users;
+            self.ledger.not_carried = users;
         }
         if self.only_leased {
             let others = change
@@ -142,16 +133,9 @@ impl Loader {
             return Err(Damaged::Missing(key));
         }
         self.state.applied_all();
-        let mut ledger = Ledger::found(
-            &self.stream,
-            self.place,
-            self.base_bytes,
-            self.journal_bytes,
-        );
-        ledger.restore_not_carried(self.not_carried);
         Ok(Loaded {
             state: self.state,
-            ledger,
+            ledger: self.ledger,
         })
     }
 }

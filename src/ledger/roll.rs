@@ -77,15 +77,15 @@ impl Record {
 
 #[derive(Clone, Debug)]
 pub struct Ledger {
-    stream: String,
+    pub(super) stream: String,
     place: LedgerExtent,
-    base_bytes: u64,
-    journal_bytes: u64,
+    pub(super) base_bytes: u64,
+    pub(super) journal_bytes: u64,
     sizes: Sizes,
     rebase: Option<Rebase>,
     left_over: VecDeque<KeyRange>,
     /// Users whose password the standby does not have, and whether a record says so.
-    not_carried: BTreeSet<String>,
+    pub(super) not_carried: BTreeSet<String>,
     is_told: bool,
 }
 
@@ -101,16 +101,11 @@ impl Ledger {
             place.first_journal = old.next_journal;
             place.next_journal = old.next_journal;
         }
-        Self::found(stream, place, 0, 0)
+        Self::found(stream, place)
     }
 
-    /// A ledger of this size that was read.
-    pub(super) fn found(
-        stream: &str,
-        place: LedgerExtent,
-        base_bytes: u64,
-        journal_bytes: u64,
-    ) -> Self {
+    /// The ledger at `place`, before any of its records is read.
+    pub(super) fn found(stream: &str, place: LedgerExtent) -> Self {
         let base = reserved::ledger_base(stream, place.generation);
         let mut left_over: VecDeque<_> = reserved::ledger_bases(stream).without(&base).into();
         let journals = reserved::ledger_journal(stream, 0);
@@ -119,8 +114,8 @@ impl Ledger {
         Self {
             stream: stream.to_owned(),
             place,
-            base_bytes,
-            journal_bytes,
+            base_bytes: 0,
+            journal_bytes: 0,
             sizes: Sizes::default(),
             rebase: None,
             left_over,
@@ -152,10 +147,6 @@ impl Ledger {
     #[must_use]
     pub fn not_carried(&self) -> &BTreeSet<String> {
         &self.not_carried
-    }
-
-    pub(super) fn restore_not_carried(&mut self, users: BTreeSet<String>) {
-        self.not_carried = users;
     }
 
     /// True if a journal must be written though no entry changed anything.
