@@ -67,27 +67,19 @@ impl Rebase {
         not_carried: &BTreeSet<String>,
         bytes_max: usize,
     ) -> Option<(u32, Bytes)> {
-        let mut change = Change::default();
-        match &self.cursor {
+        let (change, next) = match &self.cursor {
             Cursor::Beginning => {
                 let all = state.without_keys_and_leases();
                 let parts = part::split(all, bytes_max, state.digest_key());
                 self.auth = parts.into_iter().map(Arc::new).collect();
-                self.next_auth(&mut change);
+                self.next_auth()
             }
-            Cursor::Auth => self.next_auth(&mut change),
-            Cursor::Leases(after) => {
-                let last = leases(state, *after, &mut change);
-                self.cursor = last.map_or(Cursor::Keys(Bytes::new()), |last| {
-                    Cursor::Leases(Some(last))
-                });
-            }
-            Cursor::Keys(from) => {
-                let next = keys(state, from, bytes_max, &mut change);
-                self.cursor = next.map_or(Cursor::End, Cursor::Keys);
-            }
+            Cursor::Auth => self.next_auth(),
+            Cursor::Leases(after) => leases(state, *after),
+            Cursor::Keys(from) => keys(state, from, bytes_max),
             Cursor::End => return None,
-        }
+        };
+        self.cursor = next;
         let number = self.chunks;
         let kind = Kind::Chunk {
             generation: self.generation,
@@ -103,39 +95,35 @@ impl Rebase {
         Some((number, record))
     }
 
-    fn next_auth(&mut self, change: &mut Change) {
-        *change = Arc::unwrap_or_clone(self.auth.pop_front().unwrap_or_default());
-        self.cursor = if self.auth.is_empty() {
-            Cursor::Leases(None)
+    fn next_auth(&mut self) -> (Change, Cursor) {
+        let change = Arc::unwrap_or_clone(self.auth.pop_front().unwrap_or_default());
+        if self.auth.is_empty() {
+            (change, Cursor::Leases(None))
         } else {
-            Cursor::Auth
-        };
+            (change, Cursor::Auth)
+        }
     }
 }
 
-/// The next leases; returns the last one if more follow.
-fn leases(state: &PrimaryState, after: Option<LeaseId>, change: &mut Change) -> Option<LeaseId> {
+fn leases(state: &PrimaryState, after: Option<LeaseId>) -> (Change, Cursor) {
     let mut rest = state.leases_after(after);
     let taken = rest.by_ref().take(CHUNK_LEASES_MAX);
-    *change = Change::granting(taken.map(|(id, lease)| (id, lease.ttl())));
-    rest.next()?;
-    change.leases.last_key_value().map(|(id, _)| *id)
+    let change = Change::granting(taken.map(|(id, lease)| (id, lease.ttl())));
+    let next = match rest.next() {
+        Some(_) => Cursor::Leases(change.leases.keys().next_back().copied()),
+        None => Cursor::Keys(Bytes::new()),
+    };
+    (change, next)
 }
 
-/// The next keys; returns the first one that is left.
-fn keys(
-    state: &PrimaryState,
-    from: &Bytes,
-    bytes_max: usize,
-    change: &mut Change,
-) -> Option<Bytes> {
-    let mut bytes = 0;
+fn keys(state: &PrimaryState, from: &Bytes, bytes_max: usize) -> (Change, Cursor) {
+    let (mut change, mut bytes) = (Change::default(), 0);
     for (key, meta) in state.keys_in(&KeyRange::from(from.clone())) {
         bytes += key.len() + ROW_BYTES;
         if bytes > bytes_max && !change.puts.is_empty() {
-            return Some(Bytes::copy_from_slice(key));
+            return (change, Cursor::Keys(Bytes::copy_from_slice(key)));
         }
         change.put(Bytes::copy_from_slice(key), (*meta).into());
     }
-    None
+    (change, Cursor::End)
 }
