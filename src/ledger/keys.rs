@@ -1,6 +1,7 @@
 //! Keys with their metadata, column by column, each without the prefix shared with the last. Pure.
 
 use bytes::Bytes;
+use itertools::izip;
 
 use super::record::RecordError;
 use crate::etcd::ids::{LeaseId, Revision};
@@ -60,11 +61,16 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
     let mut rests = keys.rests.clone();
     let mut last = Bytes::new();
     let (mut last_modified, mut total) = (0_i64, 0_usize);
-    let lengths = keys.shared.iter().zip(&keys.rest);
-    let numbers = keys.modified.iter().zip(&keys.created).zip(&keys.version);
     let digests = keys.digests.chunks_exact(DIGEST_BYTES);
-    let rows_of_columns = lengths.zip(numbers).zip(digests).enumerate();
-    for (row, (((shared, rest), ((modified, created), version)), digest)) in rows_of_columns {
+    let columns = izip!(
+        &keys.shared,
+        &keys.rest,
+        &keys.modified,
+        &keys.created,
+        &keys.version,
+        digests
+    );
+    for (row, (shared, rest, modified, created, version, digest)) in columns.enumerate() {
         let shared = usize::try_from(*shared).unwrap_or(usize::MAX);
         let rest = usize::try_from(*rest).unwrap_or(usize::MAX);
         if shared > last.len() || rest > rests.len() {
