@@ -20,32 +20,18 @@ pub(crate) struct HangUp;
 
 /// Every status that we answer with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SafeStatus {
-    Ok,
-    NoContent,
-    BadRequest,
-    NotFound,
-    MethodNotAllowed,
-    PreconditionFailed,
-    TooLarge,
-    Refused,
-    Unavailable,
-}
+pub(super) struct SafeStatus(StatusCode);
 
 impl SafeStatus {
-    fn code(self) -> StatusCode {
-        match self {
-            Self::Ok => StatusCode::OK,
-            Self::NoContent => StatusCode::NO_CONTENT,
-            Self::BadRequest => StatusCode::BAD_REQUEST,
-            Self::NotFound => StatusCode::NOT_FOUND,
-            Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
-            Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
-            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Refused => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        }
-    }
+    const OK: Self = Self(StatusCode::OK);
+    const NO_CONTENT: Self = Self(StatusCode::NO_CONTENT);
+    const METHOD_NOT_ALLOWED: Self = Self(StatusCode::METHOD_NOT_ALLOWED);
+    const PRECONDITION_FAILED: Self = Self(StatusCode::PRECONDITION_FAILED);
+    pub(super) const BAD_REQUEST: Self = Self(StatusCode::BAD_REQUEST);
+    pub(super) const NOT_FOUND: Self = Self(StatusCode::NOT_FOUND);
+    pub(super) const TOO_LARGE: Self = Self(StatusCode::PAYLOAD_TOO_LARGE);
+    pub(super) const REFUSED: Self = Self(StatusCode::INTERNAL_SERVER_ERROR);
+    pub(super) const UNAVAILABLE: Self = Self(StatusCode::SERVICE_UNAVAILABLE);
 }
 
 pub(super) struct PeerAnswer {
@@ -74,32 +60,32 @@ impl PeerAnswer {
     }
 
     pub(super) fn json(json: &serde_json::Value) -> Self {
-        Self::new(SafeStatus::Ok, format!("{json}\n").into())
+        Self::new(SafeStatus::OK, format!("{json}\n").into())
             .header(CONTENT_TYPE, "application/json")
     }
 
     pub(super) fn taken() -> Self {
-        Self::new(SafeStatus::NoContent, Body::empty())
+        Self::new(SafeStatus::NO_CONTENT, Body::empty())
     }
 
     pub(super) fn not_found() -> Self {
-        Self::text(SafeStatus::NotFound, "404 page not found")
+        Self::text(SafeStatus::NOT_FOUND, "404 page not found")
     }
 
     pub(super) fn only(method: &'static str) -> Self {
-        Self::text(SafeStatus::MethodNotAllowed, "Method Not Allowed").header(ALLOW, method)
+        Self::text(SafeStatus::METHOD_NOT_ALLOWED, "Method Not Allowed").header(ALLOW, method)
     }
 
     pub(super) fn refusal(refusal: HeaderRefusal) -> Self {
-        Self::text(SafeStatus::PreconditionFailed, refusal.text())
+        Self::text(SafeStatus::PRECONDITION_FAILED, refusal.text())
     }
 
     pub(super) fn not_joined() -> Self {
-        Self::text(SafeStatus::Unavailable, "learner has not joined yet")
+        Self::text(SafeStatus::UNAVAILABLE, "learner has not joined yet")
     }
 
     pub(super) fn stream(stream: ServedStream) -> Self {
-        Self::new(SafeStatus::Ok, Body::new(stream))
+        Self::new(SafeStatus::OK, Body::new(stream))
     }
 
     pub(super) fn with(mut self, headers: HeaderMap) -> Self {
@@ -111,7 +97,7 @@ impl PeerAnswer {
     /// whenever we close it first.
     pub(super) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(self.body);
-        *response.status_mut() = self.status.code();
+        *response.status_mut() = self.status.0;
         *response.headers_mut() = self.headers;
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);

@@ -52,7 +52,7 @@ pub(in crate::peer) async fn answer(
         "/raft/probing" => probing(),
         "/version" => get_only(&request).unwrap_or_else(|| version(&shared)),
         "/members" => get_only(&request).unwrap_or_else(|| members(&shared)),
-        "/raft/stream" => PeerAnswer::text(SafeStatus::NotFound, texts::INVALID_PATH),
+        "/raft/stream" => PeerAnswer::text(SafeStatus::NOT_FOUND, texts::INVALID_PATH),
         path => match path.strip_prefix("/raft/stream/") {
             Some(rest) => get_only(&request).unwrap_or_else(|| stream(&shared, &request, rest)),
             None => PeerAnswer::not_found(),
@@ -83,7 +83,7 @@ fn accept_stream(
     version: Version,
 ) -> Result<ServedStream, PeerAnswer> {
     handshake::check_request(headers, identity, version).map_err(PeerAnswer::refusal)?;
-    let not_found = |text| PeerAnswer::text(SafeStatus::NotFound, text);
+    let not_found = |text| PeerAnswer::text(SafeStatus::NOT_FOUND, text);
     let (kind, from) = match rest.split_once('/') {
         Some(("msgapp", from)) => (StreamKind::MsgApp, from),
         Some(("message", from)) => (StreamKind::Message, from),
@@ -97,7 +97,7 @@ fn accept_stream(
     shared.note_met();
     if kind == StreamKind::MsgApp && *shared.is_voter.borrow() {
         let text = "a voter that never votes";
-        return Err(PeerAnswer::text(SafeStatus::Unavailable, text));
+        return Err(PeerAnswer::text(SafeStatus::UNAVAILABLE, text));
     }
     tracing::debug!(member = %from, kind = kind.name(), "serving a stream");
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
@@ -117,7 +117,7 @@ async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer,
     let link = handshake::sender(&head.headers).and_then(|from| shared.link(from));
     let answer = match (checked, link, head.uri.path()) {
         (Err(refusal), ..) => PeerAnswer::refusal(refusal),
-        (Ok(()), None, _) => PeerAnswer::text(SafeStatus::NotFound, texts::SENDER_NOT_FOUND),
+        (Ok(()), None, _) => PeerAnswer::text(SafeStatus::NOT_FOUND, texts::SENDER_NOT_FOUND),
         (Ok(()), Some(link), "/raft") => read_posted(shared, body, identity, link.id).await,
         (Ok(()), Some(link), _) => snapshot::take(shared, body, identity, &link).await?,
     };
@@ -135,12 +135,14 @@ async fn read_posted(
     let limit_bytes = shared.config.frame_bytes_max;
     match buffer.read_to_end(body, limit_bytes).await {
         Ok(bytes) => take_posted(shared, identity, from, bytes).await,
-        Err(BodyError::TooLong) => PeerAnswer::text(SafeStatus::TooLarge, "request body too large"),
+        Err(BodyError::TooLong) => {
+            PeerAnswer::text(SafeStatus::TOO_LARGE, "request body too large")
+        }
         Err(BodyError::NoRoom) => {
-            PeerAnswer::text(SafeStatus::Unavailable, "too many request bodies")
+            PeerAnswer::text(SafeStatus::UNAVAILABLE, "too many request bodies")
         }
         Err(BodyError::Broken | BodyError::TimedOut) => {
-            PeerAnswer::text(SafeStatus::BadRequest, texts::UNREADABLE_MESSAGE)
+            PeerAnswer::text(SafeStatus::BAD_REQUEST, texts::UNREADABLE_MESSAGE)
         }
     }
 }
@@ -155,7 +157,7 @@ async fn take_posted(
     match codec::decode_message(bytes, shared.config.frame_bytes_max) {
         Ok(message) if message.to != identity.us.0 => {
             shared.take_message(identity.us, from, message).await;
-            PeerAnswer::text(SafeStatus::Refused, texts::REFUSED_MESSAGE)
+            PeerAnswer::text(SafeStatus::REFUSED, texts::REFUSED_MESSAGE)
         }
         Ok(message) => {
             shared.note_met();
@@ -164,7 +166,7 @@ async fn take_posted(
         }
         Err(error) => {
             shared.report_unknown(from, &error).await;
-            PeerAnswer::text(SafeStatus::BadRequest, texts::UNDECODABLE_MESSAGE)
+            PeerAnswer::text(SafeStatus::BAD_REQUEST, texts::UNDECODABLE_MESSAGE)
         }
     }
 }
@@ -195,7 +197,7 @@ fn members(shared: &Shared) -> PeerAnswer {
     let text = shared
         .joined()
         .map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
-    PeerAnswer::text(SafeStatus::Unavailable, text)
+    PeerAnswer::text(SafeStatus::UNAVAILABLE, text)
 }
 
 fn get_only(request: &Request<Incoming>) -> Option<PeerAnswer> {

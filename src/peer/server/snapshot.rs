@@ -72,7 +72,7 @@ pub(super) async fn take(
             tracing::warn!(member = %link.id, %error, "not a snapshot");
             pause(&shared.config, link);
             until_ended(link, sleep(shared.config.hold_after_mute)).await?;
-            return Ok(PeerAnswer::text(SafeStatus::BadRequest, error.text()));
+            return Ok(PeerAnswer::text(SafeStatus::BAD_REQUEST, error.text()));
         }
     };
     shared.note_received(link.id, MessageKind::Snap, &envelope.message);
