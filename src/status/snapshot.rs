@@ -52,7 +52,7 @@ impl SnapshotPage {
         let transfer = joined.and_then(|joined| joined.transport.snapshot_progress());
         let install = board.replica.install.borrow().clone();
         let (transfer, install) = (transfer.as_ref(), install.as_ref());
-        let index = transfer.map(|transfer| transfer.index);
+        let index = transfer.map(|transfer| transfer.offer.index);
         let index = index.or(install.map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
         let stage = match (install, transfer.map(|transfer| &transfer.phase)) {
@@ -70,7 +70,7 @@ impl SnapshotPage {
         let left = install.and_then(|install| install.left(now));
         Some(Self {
             index: index.0,
-            from: transfer.map(|transfer| transfer.from.to_string()),
+            from: transfer.map(|transfer| transfer.offer.from.to_string()),
             stage,
             received_bytes: transfer.map_or(0, |transfer| transfer.bytes),
             received_bytes_per_second: transfer.map_or(0, |transfer| transfer.bytes_per_second),

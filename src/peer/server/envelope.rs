@@ -18,7 +18,7 @@ use crate::peer::codec;
 use crate::peer::handshake::{Identity, texts};
 use crate::peer::kind::MessageKind;
 use crate::peer::shared::Shared;
-use crate::peer::snapshot::transfer::Offer;
+use crate::peer::snapshot::Offer;
 use crate::peer::stats::Channel;
 
 /// The limit of etcd 3.6.14 and 3.7.1.

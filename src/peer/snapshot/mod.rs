@@ -6,7 +6,6 @@ pub(super) mod spool;
 pub(super) mod transfer;
 
 pub(crate) use progress::Meter;
-pub use progress::{Cancelled, TransferPhase, TransferProgress};
+pub use progress::{Cancelled, Offer, TransferPhase, TransferProgress};
 pub use received::Received;
 pub use spool::SpoolFile;
-pub use transfer::Offer;

@@ -4,13 +4,19 @@ use std::time::{Duration, Instant};
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// The leader, and its term.
+    pub from: MemberId,
+    pub term: Term,
+    /// The last entry that the snapshot covers, and its term.
+    pub index: RaftIndex,
+    pub snapshot_term: Term,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferProgress {
-    pub from: MemberId,
-    /// The leader's term.
-    pub term: Term,
-    /// Index of the last entry that the snapshot covers.
-    pub index: RaftIndex,
+    pub offer: Offer,
     /// Bytes of the database received so far. Its size is not transmitted.
     pub bytes: u64,
     /// Bytes of the database in the last second or so.

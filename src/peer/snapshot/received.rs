@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::progress::Cancelled;
+use super::progress::{Cancelled, Offer};
 use super::spool::SpoolFile;
-use super::transfer::{Offer, Transfer};
+use super::transfer::Transfer;
 use crate::etcd::pb::raftpb::Message;
 
 /// The leader waits without a time limit, and keeps its whole log meanwhile.

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use super::progress::Offer;
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
@@ -66,21 +66,15 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolE
 /// Names a transfer in the spool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpoolName {
-    pub(crate) term: Term,
-    pub(crate) index: RaftIndex,
-    pub(crate) from: MemberId,
+    pub(crate) offer: Offer,
     /// Counts the transfers of this process: a leader may send the same snapshot twice.
     pub(crate) number: u64,
 }
 
 impl SpoolName {
     fn path(self, folder: &Path, ending: &str) -> PathBuf {
-        let Self {
-            term,
-            index,
-            from,
-            number,
-        } = self;
+        let Self { offer, number } = self;
+        let (term, index, from) = (offer.term, offer.index, offer.from);
         folder.join(format!("{term}-{index}-{from}-{number}.{ending}"))
     }
 
@@ -289,11 +283,15 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+    use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
     const NAME: SpoolName = SpoolName {
-        term: Term(5),
-        index: RaftIndex(1000),
-        from: MemberId(0x535b),
+        offer: Offer {
+            from: MemberId(0x535b),
+            term: Term(5),
+            index: RaftIndex(1000),
+            snapshot_term: Term(4),
+        },
         number: 3,
     };
 

@@ -9,23 +9,13 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use super::progress::{Cancelled, TransferPhase, TransferProgress};
+use super::progress::{Cancelled, Offer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
-use crate::etcd::ids::{MemberId, RaftIndex, Term};
+use crate::etcd::ids::{MemberId, Term};
 use crate::peer::config::TransportConfig;
 use crate::peer::link::{MemberLink, lock};
 use crate::peer::shared::Shared;
 use crate::peer::stats::Stats;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offer {
-    /// The leader, and its term.
-    pub from: MemberId,
-    pub term: Term,
-    /// The last entry that the snapshot covers, and its term.
-    pub index: RaftIndex,
-    pub snapshot_term: Term,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OfferRefused {
@@ -75,9 +65,7 @@ impl Transfers {
             previous.state.send_modify(|state| state.is_latest = false);
         }
         let progress = TransferProgress {
-            from: offer.from,
-            term,
-            index: offer.index,
+            offer,
             bytes: 0,
             bytes_per_second: 0,
             began: Instant::now(),
@@ -132,9 +120,7 @@ impl TransferState {
 impl Transfer {
     pub(crate) fn name(&self) -> SpoolName {
         SpoolName {
-            term: self.offer.term,
-            index: self.offer.index,
-            from: self.offer.from,
+            offer: self.offer,
             number: self.number,
         }
     }

@@ -432,8 +432,9 @@ async fn its_progress_can_be_watched() {
     let mut upload = begin(&learner, &leader, 4, 285).await;
     eventually(|| shown().bytes == 100_000).await;
     let first = shown();
+    let offer = first.offer;
     assert_eq!(
-        (first.from, first.term, first.index, first.phase),
+        (offer.from, offer.term, offer.index, first.phase),
         (leader.id, Term(4), RaftIndex(285), TransferPhase::Receiving)
     );
     assert!(first.bytes_per_second > 0);
