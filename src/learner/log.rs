@@ -27,9 +27,8 @@ pub struct Cut {
 /// terms stay, so that a leader's history can be compared with ours at any index.
 #[derive(Debug)]
 pub(crate) struct MemoryLog {
-    members: ConfState,
+    initial: RaftState,
     cut: RaftIndex,
-    hard_state: HardState,
     terms: TermRuns,
     entries: VecDeque<Entry>,
 }
@@ -42,9 +41,8 @@ impl MemoryLog {
             ..HardState::default()
         };
         Self {
-            members: cut.members,
+            initial: RaftState::new(hard_state, cut.members),
             cut: cut.index,
-            hard_state,
             terms: TermRuns::new(cut.index, cut.term),
             entries: VecDeque::new(),
         }
@@ -86,10 +84,7 @@ impl MemoryLog {
 
 impl Storage for MemoryLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(RaftState::new(
-            self.hard_state.clone(),
-            self.members.clone(),
-        ))
+        Ok(self.initial.clone())
     }
 
     fn entries(
