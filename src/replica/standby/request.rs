@@ -64,7 +64,7 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
     if let Guard::SeparatePromotion(_) = transaction.guard {
         let separate = KeyRange::single(&promotion_key(key));
-        success.push(operation(&Nested::Op(Write::Delete(separate))));
+        success.push(write_op(&Write::Delete(separate)));
     }
     TxnRequest {
         compare: guard(transaction, scope),
@@ -105,7 +105,7 @@ fn conditional(nested: &Nested<Conditional>) -> RequestOp {
     let (compare, success) = match nested {
         Nested::Txn(inner) => (Vec::new(), inner.iter().map(conditional).collect()),
         Nested::Op((write, modified)) => {
-            let op = operation(&Nested::Op(write.clone()));
+            let op = write_op(write);
             let Some(modified) = modified else {
                 return op;
             };
@@ -176,11 +176,7 @@ fn equal(key: &Bytes, to: TargetUnion) -> Compare {
 }
 
 fn operations(key: &Bytes, record: &Bytes, writes: &[Nested<Write>]) -> Vec<RequestOp> {
-    let record = of(Request::RequestPut(PutRequest {
-        key: key.clone(),
-        value: record.clone(),
-        ..PutRequest::default()
-    }));
+    let record = write_op(&Write::put(key.clone(), record.clone()));
     std::iter::once(record)
         .chain(writes.iter().map(operation))
         .collect()
@@ -193,12 +189,18 @@ fn of(request: Request) -> RequestOp {
 }
 
 fn operation(nested: &Nested<Write>) -> RequestOp {
-    of(match nested {
-        Nested::Txn(inner) => Request::RequestTxn(TxnRequest {
+    match nested {
+        Nested::Op(write) => write_op(write),
+        Nested::Txn(inner) => of(Request::RequestTxn(TxnRequest {
             success: inner.iter().map(operation).collect(),
             ..TxnRequest::default()
-        }),
-        Nested::Op(Write::Put(Put { key, value, lease })) => Request::RequestPut(PutRequest {
+        })),
+    }
+}
+
+fn write_op(write: &Write) -> RequestOp {
+    of(match write {
+        Write::Put(Put { key, value, lease }) => Request::RequestPut(PutRequest {
             key: key.clone(),
             value: match value {
                 Value::Given(value) => value.clone(),
@@ -208,7 +210,7 @@ fn operation(nested: &Nested<Write>) -> RequestOp {
             ignore_value: *value == Value::Kept,
             ..PutRequest::default()
         }),
-        Nested::Op(Write::Delete(range)) => Request::RequestDeleteRange(DeleteRangeRequest {
+        Write::Delete(range) => Request::RequestDeleteRange(DeleteRangeRequest {
             key: range.start().clone(),
             range_end: range.request_end(),
             ..DeleteRangeRequest::default()
