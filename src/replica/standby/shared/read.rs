@@ -136,18 +136,11 @@ impl Copies {
     ) -> Result<BTreeMap<Bytes, (Pair, Owner)>, Failure> {
         let pairs = self.pairs(cluster, keys, Detail::Values).await?.into_iter();
         let owned = pairs.filter_map(|(key, pair)| {
-            let is_leased = pair.public.as_ref()?.lease != LeaseId(0);
-            Some((
-                key,
-                (
-                    pair,
-                    if is_leased {
-                        Owner::Lease
-                    } else {
-                        Owner::Unknown
-                    },
-                ),
-            ))
+            let owner = match pair.public.as_ref()?.lease {
+                LeaseId(0) => Owner::Unknown,
+                _ => Owner::Lease,
+            };
+            Some((key, (pair, owner)))
         });
         let mut owned: BTreeMap<_, _> = owned.collect();
         if owned.is_empty() {
