@@ -171,7 +171,9 @@ impl From<Failure> for Fatal {
 type Meaning = fn(String) -> Failure;
 
 /// Parts of etcd's error messages, and the failure that each stands for.
-const TEXTS: [(&str, Meaning); 21] = [
+const TEXTS: [(&str, Meaning); 22] = [
+    // For a user without a password this comes with no code.
+    ("authentication failed", Failure::Refused),
     ("database space exceeded", Failure::NoSpace),
     ("request is too large", Failure::TooLarge),
     ("larger than max", Failure::TooLarge),

@@ -14,7 +14,7 @@ pub trait Auth: Send {
     /// Whether the hash of a password can be set: whether all members run 3.5 or later.
     fn takes_hashes(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
-    /// Whether user root was added with a password, which no later call changes. Needs auth enabled.
+    /// Whether root was added with a password, which no later call changes. Needs auth enabled.
     fn root_takes_password(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     fn users(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;

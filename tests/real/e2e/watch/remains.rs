@@ -1,9 +1,10 @@
 //! Members and disks of a lost primary that would make a watched standby worse.
 
 use anyhow::{Result, ensure};
+use serde_json::Value;
 
 use super::{SOON, clusters, compact, endpoints, said, watching};
-use crate::harness::{Cluster, Version, eventually, put_last, report, wait_in_sync, wait_phase};
+use crate::harness::{Version, eventually, put_last, report, wait_in_sync, wait_phase};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Restore {
@@ -59,18 +60,18 @@ async fn a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_behind_takes_no_user_and_no_lease_away() -> Result<()> {
-    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
-    let (mut primary, standby) = tokio::try_join!(cluster().members(3).start(), cluster().start())?;
-    let mut client = primary.client_of(0).await?;
+    let (mut primary, standby) = clusters(Version::V3_6).await?;
+    let mut client = primary.client().await?;
     client.user_add("fired", "-", None).await?;
     put_last(&client).await?;
-    let _syncer = watching(&primary, &standby, &[]).await?;
-    primary.client_of(2).await?.get("last", None).await?;
-    primary.stop(2).await?;
-    eventually("a leader", SOON, async || {
-        Ok(client.kv_client().get("last", None).await?)
-    })
-    .await?;
+    let mut syncer = watching(&primary, &standby, &[]).await?;
+    // Files that are put back stand for a member that was cut off.
+    let folder = tempfile::tempdir()?;
+    let old = folder.path().join("old");
+    primary.stop(0).await?;
+    primary.copy_files(0, &old)?;
+    primary.restart(0).await?;
+    let mut client = primary.client().await?;
     let lease = client.lease_grant(600, None).await?.id();
     client.user_delete("fired").await?;
     client.user_add("hired", "-", None).await?;
@@ -80,25 +81,19 @@ async fn a_member_that_was_behind_takes_no_user_and_no_lease_away() -> Result<()
         Ok(())
     };
     eventually("the standby has the new user", SOON, has_users).await?;
-    // The next poll has the lease, and the checkpoint follows a change of users within a second.
-    client.role_add("later").await?;
-    let has_role = async || Ok(copy.auth_client().role_get("later").await?);
-    eventually("the next poll", SOON, has_role).await?;
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let has_lease = |status: &Value| status["primary_state"]["leases"] == 1;
+    syncer.wait_status("the lease", SOON, has_lease).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.terminate()?;
+    syncer.wait_exit(SOON).await?;
     primary.kill(0)?;
-    primary.kill(1)?;
-    let disk = format!("--data-dir={}", primary.data_dir(2)?.display());
+    let disk = format!("--data-dir={}", old.display());
     let (is_done, text) = said("promote", &standby, &["--yes", &disk]).await?;
     ensure!(!is_done && text.contains("older users"), "{text}");
-    primary.spawn(2)?;
+    primary.put_back(0, &old)?;
+    primary.restart(0).await?;
     let urls = endpoints(&primary);
-    eventually("the member answers", SOON, async || {
-        let (_, text) = said("promote", &standby, &["--dry-run", &urls]).await?;
-        ensure!(text.contains("no quorum"), "{text}");
-        Ok(())
-    })
-    .await?;
-    let done = report("promote", &standby, &["--yes", &urls]).await?;
+    let done = report("promote", &standby, &["--yes", "--force", &urls]).await?;
     ensure!(done.to_string().contains("brought users"), "{done}");
     has_users().await?;
     assert_eq!(
