@@ -136,8 +136,8 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     }
     // One that holds nothing of the primary yet has no revision in common with it.
     let held = contact.checkpoint.as_ref();
-    if let Some(held) = held.filter(|held| held.aligned && held.index > RaftIndex(0)) {
-        let found = match held.merged {
+    if let Some(held) = held.filter(|held| held.is_aligned() && held.index > RaftIndex(0)) {
+        let found = match held.merged() {
             Some(_) => "as the primary's; some were merged",
             None => "as the primary's: clients can be moved without noticing",
         };

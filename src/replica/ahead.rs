@@ -44,7 +44,7 @@ pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fa
         .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
     Box::pin(check_count(standby, stream, &known, &scope)).await?;
     let locked_out = known.not_carried;
-    if !known.checkpoint.aligned {
+    if !known.checkpoint.is_aligned() {
         return Ok(Shortfall {
             strayed: None,
             is_merged: false,
@@ -52,7 +52,7 @@ pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fa
         });
     }
     // Without a merge no key can have moved.
-    let moved = match known.checkpoint.merged {
+    let moved = match known.checkpoint.merged() {
         Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
         None => Moved::default(),
     };

@@ -13,6 +13,7 @@ use std::time::Instant;
 use super::standby::{KeyValue, Standby};
 use super::{Replica, WriteError};
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::ledger::checkpoint::Numbering;
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::Batch;
 use crate::pipeline::resolve::{Change, Row};
@@ -37,7 +38,7 @@ impl<S: Standby> Replica<S> {
     /// Revisions that the standby lacks to be where the primary was at the checkpoint; None if it
     /// has revisions of its own. Below zero it is ahead.
     pub(super) fn owed(&self) -> Option<i64> {
-        let aligned = self.checkpoint.aligned;
+        let aligned = self.checkpoint.is_aligned();
         aligned.then_some(self.checkpoint.revision.0 - self.at)
     }
 
@@ -73,14 +74,14 @@ impl<S: Standby> Replica<S> {
                 "others write to the standby: it does not keep the primary's revisions any longer, and \
                  clients will notice when they are moved"
             );
-            self.checkpoint.aligned = false;
+            self.checkpoint.numbering = Numbering::Own;
         }
     }
 
     /// Notes the keys with a lease that this revision of the standby created, and another one of
     /// the primary. The checkpoint is still the one before.
     pub(super) fn note_strayed(&mut self, change: &Change, at: i64) {
-        if !self.checkpoint.aligned {
+        if !self.checkpoint.is_aligned() {
             return;
         }
         let (scope, before) = (&self.options.scope, self.checkpoint.revision);
@@ -104,7 +105,7 @@ impl<S: Standby> Replica<S> {
         let (scope, state) = (&self.options.scope, self.pipeline.state());
         let key = scope.to_primary(&there.key);
         let known = key.and_then(|key| state.key(&key));
-        self.checkpoint.aligned
+        self.checkpoint.is_aligned()
             && known.is_some_and(|known| {
                 known.created != there.created && state.lease(known.lease).is_some()
             })
@@ -112,7 +113,9 @@ impl<S: Standby> Replica<S> {
 
     /// Makes the revisions that are missing for this batch to get its own, if it needs that.
     pub(super) async fn pad_before(&mut self, batch: &Batch) -> Result<(), WriteError> {
-        let needed = batch.needs_revision().filter(|_| self.checkpoint.aligned);
+        let needed = batch
+            .needs_revision()
+            .filter(|_| self.checkpoint.is_aligned());
         match needed.map(|revision| revision.0 - 1) {
             Some(to) if to - self.at <= PADDED_FOR_LEASE_MAX => self.pad(to).await,
             Some(_) | None => Ok(()),

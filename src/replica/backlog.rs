@@ -84,10 +84,10 @@ impl<S> Replica<S> {
 
     /// Tells the log where a merge begins, and where it has ended.
     pub(super) fn report_merged(&mut self, before: &Checkpoint) {
-        let Some(merged) = self.checkpoint.merged else {
+        let Some(merged) = self.checkpoint.merged() else {
             return;
         };
-        if !self.backlog.is_reported && before.merged != Some(merged) {
+        if !self.backlog.is_reported && before.merged() != Some(merged) {
             self.backlog.is_reported = true;
             tracing::info!(
                 after = %before.revision,

@@ -137,8 +137,8 @@ impl<S: Standby + Leases> Replica<S> {
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
         let writes: Vec<Write> = batch.writes().collect();
-        checkpoint.meant_for = checkpoint.aligned.then_some(at + 1);
-        if checkpoint.aligned && !is_exact(batch, &self.options.scope, at + 1) {
+        checkpoint.aim_at(at + 1);
+        if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, at + 1) {
             checkpoint.note_merged(before.revision, at + 1);
         }
         let ops = writes.len();
@@ -170,8 +170,9 @@ impl<S: Standby + Leases> Replica<S> {
         self.note_strayed(batch.change(), at);
         let before = std::mem::replace(&mut self.checkpoint, next);
         // A link of a chain was prepared before it was known where the one before it landed.
-        let merged = self.checkpoint.merged;
-        self.checkpoint.merged = before.merged.map(|known| known.with(merged)).or(merged);
+        if let Some(known) = before.merged() {
+            self.checkpoint.add_merged(known);
+        }
         self.checkpoint.landed_at(at);
         self.report_merged(&before);
         self.note_revision(at);

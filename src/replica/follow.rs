@@ -230,7 +230,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn write_held(&mut self, stop: &CancellationToken) -> Result<(), End> {
         // Entries that changed nothing come again with the log, and are not worth a revision that
         // the primary does not have.
-        let is_worth = |update: &Update| !self.checkpoint.aligned || !update.change.is_empty();
+        let is_worth = |update: &Update| !self.checkpoint.is_aligned() || !update.change.is_empty();
         if !self.pipeline.open().iter().any(is_worth) {
             return Ok(());
         }

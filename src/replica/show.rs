@@ -27,8 +27,8 @@ impl<S> Replica<S> {
             view.durable = self.checkpoint.index;
             view.primary_revision = self.checkpoint.revision;
             view.standby_revision = self.at;
-            view.is_aligned = self.checkpoint.aligned;
-            view.merged = self.checkpoint.merged.filter(|_| self.checkpoint.aligned);
+            view.is_aligned = self.checkpoint.is_aligned();
+            view.merged = self.checkpoint.merged();
             view.strayed = self.strayed;
             view.compact_revision = self.checkpoint.compact_revision;
             view.queued = self.pipeline.queued();

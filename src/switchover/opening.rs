@@ -56,7 +56,7 @@ pub async fn open<S: Standby + Auth + Leases>(
     let seen = primary.seen;
     let checkpoint = &promoting.record().checkpoint;
     // Clients have seen no revision that the standby does not have.
-    let (is_aligned, is_whole) = (checkpoint.aligned, checkpoint.revision.0 == seen);
+    let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
     if promoting.record().step != PromotionStep::Open {
         // The slow steps come first, as leases run out meanwhile.
         if is_aligned {
@@ -124,7 +124,7 @@ async fn make_up_for_merged<S: Standby>(
 /// How the promotion affects clients. `is_whole` if they have seen no revision that the standby
 /// does not have.
 fn advice(record: &Promotion, is_whole: bool) -> Advice {
-    let is_aligned = record.checkpoint.aligned;
+    let is_aligned = record.checkpoint.is_aligned();
     let is_merged = record.checkpoint.lacks_history() || record.rewritten_keys > 0;
     match (record.raised_to, record.strayed_keys) {
         (0, strayed) if is_aligned && is_whole => Advice::of_whole(is_merged, strayed),

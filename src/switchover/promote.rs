@@ -172,12 +172,12 @@ pub(super) async fn take(
 /// The worst that clients may see after a promotion, as a backlog may still be merged.
 pub async fn clients_after_loss(clusters: &Clusters, known: &Assessment) -> Result<Advice, Fatal> {
     let held = &known.checkpoint;
-    let from = match held.aligned {
+    let from = match held.is_aligned() {
         true => held.revision.0,
         false => clusters.standby().await?.0.about().await?.revision,
     };
-    let is_exact = held.aligned
-        && held.merged.is_none()
+    let is_exact = held.is_aligned()
+        && held.merged().is_none()
         && known.backlog().is_none()
         && known.missing().unwrap_or(0) == 0
         && clusters.remains.data_dirs.is_empty();

@@ -94,7 +94,7 @@ async fn wait_for_standby(
     course: Course,
 ) -> Result<Course, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
-    let is_aligned = clusters.checkpoint(&mut standby).await?.0.aligned;
+    let is_aligned = clusters.checkpoint(&mut standby).await?.0.is_aligned();
     let steering = async {
         match course {
             Course::Exact if is_aligned => falls_behind(clusters, primary, &mut standby).await,
@@ -156,7 +156,11 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
         let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
         // Clients would wait until an aligned standby has made these revisions.
-        let owed = if checkpoint.aligned { behind_by } else { 0 };
+        let owed = if checkpoint.is_aligned() {
+            behind_by
+        } else {
+            0
+        };
         let is_late = began.elapsed() > CLOSE_WITHIN;
         // Waiting helps no more. A frozen primary lets the standby catch up.
         let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
@@ -270,7 +274,7 @@ async fn raise_revision(
     primary: &Cluster,
     standby: &mut Etcd,
 ) -> Result<Option<String>, Fatal> {
-    if clusters.checkpoint(standby).await?.0.aligned {
+    if clusters.checkpoint(standby).await?.0.is_aligned() {
         return Ok(None);
     }
     let (revision, _) = primary.size().await?;

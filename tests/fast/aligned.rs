@@ -53,11 +53,11 @@ async fn only_others_end_the_alignment() {
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     drop(process);
     let marked = resync::mark(&mut way.clone(), STREAM, None).await.unwrap();
-    assert!(marked.aligned);
+    assert!(marked.is_aligned());
 
     let mut process = Process::begin(way.clone(), setup()).await;
     process.install(primary.database(DATABASE)).await;
-    assert!(process.checkpoint().aligned);
+    assert!(process.checkpoint().is_aligned());
     process.stream(Vec::new()).await;
     assert_eq!(process.shown.follow.borrow().strayed, 2, "one and two");
 
@@ -66,7 +66,7 @@ async fn only_others_end_the_alignment() {
     }
     let rest = primary.entries(RaftIndex(DATABASE), DATABASE + 10);
     process.stream(rest).await;
-    assert!(!process.checkpoint().aligned);
+    assert!(!process.checkpoint().is_aligned());
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,7 +102,7 @@ async fn a_snapshot_does_not_wait_for_revisions_that_are_owed() {
     let owed = view.primary_revision.0 - view.standby_revision;
     assert!(owed > 5_000, "{owed}");
     process.install(primary.database(DATABASE)).await;
-    assert!(process.checkpoint().aligned);
+    assert!(process.checkpoint().is_aligned());
     let installed = process.shown.install.borrow().clone().unwrap();
     assert_eq!(installed.tally.revisions, 0, "they would be others anyway");
 }

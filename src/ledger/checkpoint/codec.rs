@@ -2,7 +2,9 @@
 
 use prost::Message as _;
 
-use super::{Basis, Checkpoint, Deletion, LedgerExtent, Merged, Phase, Promotion, RecordedSource};
+use super::{
+    Basis, Checkpoint, Deletion, LedgerExtent, Merged, Numbering, Phase, Promotion, RecordedSource,
+};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
@@ -137,14 +139,17 @@ impl Checkpoint {
                 }),
             frozen_by: self.frozen.unwrap_or_default().0,
             holder: self.holder.clone(),
-            aligned: u32::from(self.aligned),
+            aligned: u32::from(self.is_aligned()),
             fingerprint: self.fingerprint.map(|Fingerprint(number)| number),
             held_before: self.held_before.0,
             deletion: self.deletion.as_ref().map(Deletion::encode),
             resync: u32::from(self.resync),
-            merged: self.merged.map(Merged::encode),
+            merged: self.merged().map(Merged::encode),
             backlog: self.backlog,
-            meant_for: self.meant_for.unwrap_or_default(),
+            meant_for: match self.numbering {
+                Numbering::Aligned { meant_for, .. } => meant_for.unwrap_or_default(),
+                Numbering::Own => 0,
+            },
         };
         let crc = checksum(&record);
         checkpointpb::Checkpoint { crc, ..record }.encode_to_vec()
@@ -172,7 +177,7 @@ impl Checkpoint {
             INSTALLING_BY_REVISIONS => installing(Basis::Revisions),
             other => return Err(CheckpointError::Phase(other)),
         };
-        let merged = decode_merged(&record);
+        let numbering = decode_numbering(&record);
         let ledger = LedgerExtent::decode(&record.ledger.ok_or(CheckpointError::Bytes)?)?;
         let members = record.members.ok_or(CheckpointError::Bytes)?;
         let ids = |members: Vec<u64>| members.into_iter().map(MemberId).collect();
@@ -197,24 +202,28 @@ impl Checkpoint {
             releases: decode_releases(&record.releases)?,
             frozen: Some(MemberId(record.frozen_by)).filter(|member| member.0 != 0),
             holder: record.holder,
-            aligned: record.aligned != 0,
+            numbering,
             fingerprint: record.fingerprint.map(Fingerprint),
             held_before: RaftIndex(record.held_before),
             deletion: record.deletion.as_ref().map(Deletion::decode).transpose()?,
             resync: record.resync != 0,
-            merged,
             backlog: record.backlog,
-            meant_for: Some(record.meant_for).filter(|revision| *revision != 0),
         })
     }
 }
 
-fn decode_merged(record: &checkpointpb::Checkpoint) -> Option<Merged> {
-    if record.format <= FORMAT_WITHOUT_MERGED && record.aligned != 0 {
-        let (first, last) = (Revision(1), Revision(record.revision));
-        return Some(Merged { first, last });
+fn decode_numbering(record: &checkpointpb::Checkpoint) -> Numbering {
+    if record.aligned == 0 {
+        return Numbering::Own;
     }
-    record.merged.map(Merged::decode)
+    let (first, last) = (Revision(1), Revision(record.revision));
+    Numbering::Aligned {
+        merged: match record.format {
+            ..=FORMAT_WITHOUT_MERGED => Some(Merged { first, last }),
+            _ => record.merged.map(Merged::decode),
+        },
+        meant_for: Some(record.meant_for).filter(|revision| *revision != 0),
+    }
 }
 
 fn decode_releases(releases: &[String]) -> Result<Option<Span>, CheckpointError> {

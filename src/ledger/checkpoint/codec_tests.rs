@@ -38,7 +38,10 @@ fn checkpoint() -> Checkpoint {
             since: 18,
             others: vec!["http://others".to_owned()],
         }),
-        aligned: true,
+        numbering: Numbering::Aligned {
+            merged: Some(Merged::between(Revision(26), Revision(28), 28)),
+            meant_for: Some(29),
+        },
         fingerprint: Some(Fingerprint(0)),
         held_before: RaftIndex(19),
         deletion: Some(Deletion {
@@ -51,9 +54,7 @@ fn checkpoint() -> Checkpoint {
             next_journal: 25,
         }),
         resync: true,
-        meant_for: Some(29),
         backlog: 700,
-        merged: Some(Merged::between(Revision(26), Revision(28), 28)),
     }
 }
 
@@ -126,8 +127,7 @@ fn no_bit_may_change() {
 fn an_aligned_standby_of_format_4_may_have_merged_any_revision() {
     for aligned in [true, false] {
         let written = Checkpoint {
-            aligned,
-            merged: None,
+            numbering: Numbering::new(aligned),
             ..checkpoint()
         };
         let mut record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
@@ -138,6 +138,6 @@ fn an_aligned_standby_of_format_4_may_have_merged_any_revision() {
             first: Revision(1),
             last: written.revision,
         };
-        assert_eq!(read.merged, aligned.then_some(all));
+        assert_eq!(read.merged(), aligned.then_some(all));
     }
 }

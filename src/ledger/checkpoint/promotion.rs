@@ -57,7 +57,7 @@ impl Promotion {
     pub fn told_up_to(&self) -> Option<i64> {
         let hidden = self
             .checkpoint
-            .merged
+            .merged()
             .map_or(0, |merged| merged.hidden_by().0);
         Some(self.raised_to.max(hidden) - 2).filter(|revision| *revision > 0)
     }

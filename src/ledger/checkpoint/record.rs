@@ -3,7 +3,7 @@
 
 use raft::eraftpb::ConfState;
 
-use super::{Deletion, Holder, LedgerExtent, Merged, RecordedSource};
+use super::{Deletion, Holder, LedgerExtent, Numbering, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::Span;
@@ -50,9 +50,7 @@ pub struct Checkpoint {
     pub frozen: Option<MemberId>,
     /// The replica that wrote it; none if something else did, such as a replay.
     pub holder: Option<Holder>,
-    /// The standby has the primary's revisions: it was restored from a database of the primary, and
-    /// gets one transaction for each revision.
-    pub aligned: bool,
+    pub numbering: Numbering,
     /// The standby held the entries up to here before it was emptied, and does not yet again; else
     /// 0.
     pub held_before: RaftIndex,
@@ -60,11 +58,6 @@ pub struct Checkpoint {
     pub deletion: Option<Deletion>,
     /// A snapshot is to be compared with the standby's own keys, which are whole until then.
     pub resync: bool,
-    /// Where the history of an aligned standby is not the primary's.
-    pub merged: Option<Merged>,
-    /// The revision of an aligned standby that this record is meant to get, until
-    /// [`Checkpoint::landed_at`] has seen which one it got.
-    pub meant_for: Option<i64>,
     /// The primary is known to be about so many entries ahead; 0 if they are few. Its clients have
     /// seen them, even if the standby never gets them.
     pub backlog: u64,
@@ -134,13 +127,11 @@ impl Checkpoint {
             releases: None,
             frozen: None,
             holder: None,
-            aligned: false,
+            numbering: Numbering::Own,
             fingerprint: None,
             held_before: RaftIndex(0),
             deletion: None,
             resync: false,
-            merged: None,
-            meant_for: None,
             backlog: 0,
         }
     }
@@ -250,29 +241,6 @@ impl Checkpoint {
         } else {
             self.phase = Phase::BY_CONTENT;
         }
-    }
-
-    /// Notes that the transaction from the primary's revision `from` to this checkpoint, which gets
-    /// the standby's revision `at`, gives an aligned standby another history.
-    pub fn note_merged(&mut self, from: Revision, at: i64) {
-        if self.aligned {
-            self.merged = Some(Merged::between(from, self.revision, at).with(self.merged));
-        }
-    }
-
-    /// The record got this revision of the standby. If it was meant for another one, a foreign
-    /// write has shifted the history.
-    pub fn landed_at(&mut self, at: i64) {
-        if let Some(meant) = self.meant_for.take().filter(|meant| *meant != at) {
-            self.note_merged(Revision(meant - 1), at);
-        }
-    }
-
-    /// True if the primary still serves revisions that an aligned standby has merged.
-    #[must_use]
-    pub fn lacks_history(&self) -> bool {
-        self.merged
-            .is_some_and(|merged| self.compact_revision < merged.hidden_by())
     }
 
     /// True if a snapshot is being compared with the standby's own keys, or must be.

@@ -9,7 +9,7 @@ use super::refusal::Claim;
 use crate::etcd::backoff::Backoff;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
-use crate::ledger::checkpoint::{Checkpoint, Phase};
+use crate::ledger::checkpoint::{Checkpoint, Numbering, Phase};
 use crate::ledger::{Damaged, Ledger, Loaded, Loader};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
@@ -136,7 +136,7 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
     let scope = claim.scope.prefixes().clone();
     let checkpoint = Checkpoint {
         // Both clusters are new then, if the primary's log comes from its first entry.
-        aligned: contact.revision == 1,
+        numbering: Numbering::new(contact.revision == 1),
         ..Checkpoint::beginning(claim.primary, *digest_key.random(), scope)
     };
     let ledger = Ledger::new(claim.stream, None, &digest_key);

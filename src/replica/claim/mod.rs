@@ -28,7 +28,7 @@ use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
 use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, Holder};
+use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
 use crate::pipeline::plan::Milestones;
 use crate::pipeline::plan::auth::Given;
 use crate::pipeline::reserved;
@@ -93,7 +93,11 @@ impl<S: Standby> Claimable<S> {
             contact,
             checkpoint: Checkpoint {
                 holder: None,
-                aligned: checkpoint.aligned && keeps_revisions,
+                numbering: if keeps_revisions {
+                    checkpoint.numbering
+                } else {
+                    Numbering::Own
+                },
                 ..checkpoint
             },
             held,
@@ -165,7 +169,7 @@ impl<S: Standby + Leases> Claimable<S> {
         let mut at = known.max(contact.revision);
         let is_first = contact.guard == Guard::NothingThere;
         let record = first_record(&contact, &checkpoint);
-        if is_first || !checkpoint.aligned || checkpoint.holder.is_none() {
+        if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
             let writing = writer.write(Vec::new(), record.encode());
             let Some(written) = stop.run_until_cancelled(writing).await else {
                 return Ok(None);

@@ -10,7 +10,7 @@ use super::error::InstallError;
 use super::progress::{Progress, Stage};
 use super::read::{Baseline, Message, Target, start};
 use crate::etcd::ids::{RaftIndex, Revision};
-use crate::ledger::checkpoint::{Basis, Phase};
+use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
 use crate::pipeline::plan::{Batch, Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
@@ -59,7 +59,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         };
         let had_auth = self.state().auth().is_used();
         // Its keys would all have other revisions.
-        self.checkpoint.aligned &= self.checkpoint.index > RaftIndex(0);
+        if self.checkpoint.index == RaftIndex(0) {
+            self.checkpoint.numbering = Numbering::Own;
+        }
         let known = self.known(basis, &settings).await?;
         let mut pending = Pending {
             replays: Arc::clone(&known.replays),
@@ -74,7 +76,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     pending.revision = revision;
                     self.checkpoint.expect_snapshot(target.index, revision);
                     // A primary that went back does other things in revisions that the standby has.
-                    self.checkpoint.aligned &= revision >= self.checkpoint.revision;
+                    if revision < self.checkpoint.revision {
+                        self.checkpoint.numbering = Numbering::Own;
+                    }
                     tracing::info!(%revision, keys, "read the snapshot, writing what differs");
                     self.checkpoint.phase = Phase::Installing {
                         index: target.index,

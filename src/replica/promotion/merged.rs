@@ -34,7 +34,7 @@ impl<S: Standby> Promoting<S> {
             last.0
         };
         let at = self.writer.raise_revision(&self.stream, to).await?;
-        if self.record.checkpoint.merged.is_none() {
+        if self.record.checkpoint.merged().is_none() {
             return Ok(0);
         }
         let finding = self.persist(async |this| {
@@ -74,7 +74,7 @@ impl<S: Standby> Promoting<S> {
     /// Compacts the standby past its merged revisions, unless raising its revision has done that;
     /// the first revision that is left.
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
-        let merged = self.record.checkpoint.merged;
+        let merged = self.record.checkpoint.merged();
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);
         };

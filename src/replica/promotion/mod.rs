@@ -227,7 +227,7 @@ impl<S: Standby> Promoting<S> {
         let padding = reserved::padding_key(&self.stream);
         let standby = self.writer.standby();
         // A watch that begins right at the compacted revision is not told.
-        let merged = self.record.checkpoint.merged;
+        let merged = self.record.checkpoint.merged();
         let to = (seen + 2).max(merged.map_or(0, |merged| merged.hidden_by().0));
         if to - standby.about().await?.revision > RAISED_MAX {
             return Ok(None);

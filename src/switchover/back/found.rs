@@ -10,7 +10,7 @@ use super::surplus::Surplus;
 use crate::client::{Cluster, Role};
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use crate::exit::{Exit, Fatal, with_causes};
-use crate::ledger::checkpoint::{Basis, Checkpoint, Phase, Promotion, StreamRecord};
+use crate::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase, Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::pipeline::resolve::{Digest, KeyMeta, Lease, PrimaryState};
 use crate::pipeline::scope::Scope;
@@ -317,7 +317,7 @@ fn held(
     let leases = old.leases().flat_map(|(_, lease)| Lease::keys(lease));
     let leased = leases.filter(|key| scope.contains(key));
     let leased = leased.map(Bytes::copy_from_slice).collect();
-    let aligned = was.aligned && found.old_revision <= found.new_revision;
+    let aligned = was.is_aligned() && found.old_revision <= found.new_revision;
     let (state, basis) = if is_unchanged && aligned {
         (old, Basis::Revisions)
     } else {
@@ -341,7 +341,7 @@ fn held(
             term: Term(0),
             basis,
         },
-        aligned,
+        numbering: Numbering::new(aligned),
         ..beginning
     };
     OldPrimaryState {

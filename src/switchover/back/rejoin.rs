@@ -192,6 +192,6 @@ impl RejoinReport {
     fn note(&mut self, checkpoint: &Checkpoint) {
         self.index = checkpoint.index;
         self.revision = checkpoint.revision;
-        self.is_aligned = checkpoint.aligned;
+        self.is_aligned = checkpoint.is_aligned();
     }
 }

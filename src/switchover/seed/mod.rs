@@ -19,7 +19,7 @@ use crate::config::{Client, SourceKind};
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use crate::exit::{Exit, Fatal, with_causes};
 use crate::ledger;
-use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
+use crate::ledger::checkpoint::{Checkpoint, Numbering, RecordedSource};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
@@ -152,7 +152,7 @@ impl SeedOptions {
             ledger: place,
             time: unix_now(),
             frozen: state.alarms().frozen_by(),
-            aligned: true,
+            numbering: Numbering::new(true),
             source: kind,
             ..beginning
         };

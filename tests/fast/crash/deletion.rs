@@ -103,7 +103,7 @@ fn check_end(way: &Way, primary: &Primary, revisions: Revisions, run: &str) {
         "{run}"
     );
     if revisions == Revisions::Same {
-        assert!(found.aligned, "{run}");
+        assert!(found.is_aligned(), "{run}");
         assert_eq!(state.revision, found.revision.0, "{run}");
     }
 }

@@ -148,7 +148,7 @@ async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
             .all(|(_, fault)| matches!(fault, Event::Lost(_)))
             && !by_snapshot
         {
-            assert_eq!(stored(&way).merged, None, "{run}");
+            assert_eq!(stored(&way).merged(), None, "{run}");
         }
         let calm = Way::new(way.keys.clone(), Counted::Writes, []);
         let advice = switch(&calm, &primary.0).await;
@@ -175,7 +175,7 @@ async fn a_write_of_another_client_within_a_chain_is_noted() {
             way.keys.state().put(reserved::PREFIX.as_bytes(), b"");
         };
         tokio::join!(catch_up(&mut process, &primary, false), writing);
-        let first = stored(&way).merged.unwrap().hidden_by().0;
+        let first = stored(&way).merged().unwrap().hidden_by().0;
         assert!(first < 30, "{call}: {first}");
         assert_exact_from(&way, &primary.0, first, &format!("call {call}"));
     }
@@ -286,12 +286,12 @@ async fn each_backlog_is_judged_by_its_own_pace() {
     process
         .stream_until(primary.entries(RaftIndex(0), 1_200), paid)
         .await;
-    let merged = stored(&way).merged;
+    let merged = stored(&way).merged();
     // It is short before its pace is known.
     process
         .stream(primary.entries(RaftIndex(1_200), last))
         .await;
-    assert!(merged.is_some() && stored(&way).merged == merged);
+    assert!(merged.is_some() && stored(&way).merged() == merged);
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,6 +310,6 @@ async fn the_history_after_a_few_compacted_revisions_is_replayed() {
         .stream(primary.0.entries(RaftIndex(0), UNSEEN + 1))
         .await;
     catch_up(&mut process, &primary, true).await;
-    assert_eq!(stored(&way).merged.unwrap().last.0, 8);
+    assert_eq!(stored(&way).merged().unwrap().last.0, 8);
     assert_exact_from(&way, &primary.0, 9, "after the gap");
 }

@@ -216,7 +216,7 @@ async fn an_aligned_standby_stays_aligned() {
             process.install(primary.database(DATABASE)).await;
         }
         process.stream(primary.entries(RaftIndex(from), to)).await;
-        assert!(process.checkpoint().aligned, "{phase}");
+        assert!(process.checkpoint().is_aligned(), "{phase}");
         let (standby, expected) = (way.keys.state(), primary.at(RaftIndex(to)));
         for (key, meta) in expected.state.keys() {
             let kept = &standby.keys[key];
@@ -284,7 +284,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         for way in [&way, &five, &six] {
             promotion::promote_after(way, frozen).await.unwrap();
             let record = promotion::begun(way).unwrap();
-            let merged = record.checkpoint.merged.unwrap();
+            let merged = record.checkpoint.merged().unwrap();
             assert_eq!(
                 (merged.first.0, merged.last.0, record.rewritten_keys),
                 (2, 511, 30),

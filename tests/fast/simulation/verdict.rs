@@ -51,11 +51,11 @@ pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result
     {
         let revision = by_revision(&same[0]);
         let is_merged = last
-            .merged
+            .merged()
             .is_some_and(|merged| (merged.first..=merged.last).contains(&revision));
         let moment = moments.iter().rfind(|moment| moment.revision <= revision.0);
         if let Some(moment) =
-            moment.filter(|_| last.aligned && !is_merged && revision <= last.revision)
+            moment.filter(|_| last.is_aligned() && !is_merged && revision <= last.revision)
         {
             ensure!(
                 has_content(moment, &same[0]),

@@ -246,10 +246,10 @@ impl Stage {
             checkpoint(&client).await
         });
         let (checkpoint, read_at) = reading.await?;
-        ensure!(checkpoint.aligned, "the standby is no longer aligned");
+        ensure!(checkpoint.is_aligned(), "the standby is no longer aligned");
         self.standby_history.update(&self.standby).await?;
         self.primary_history.update(&self.primary).await?;
-        let (last, merged) = (checkpoint.revision.0.min(read_at), checkpoint.merged);
+        let (last, merged) = (checkpoint.revision.0.min(read_at), checkpoint.merged());
         let exact = (self.compared + 1..=last).filter(|revision| {
             merged.is_none_or(|merged| !(merged.first.0..=merged.last.0).contains(revision))
         });
