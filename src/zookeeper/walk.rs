@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::client::codec::{Aspect, Read, ReadOutcome};
 
-/// The server builds a reply in memory and sets no limit itself, and any node may have 1 MiB.
+/// The server keeps replies in memory and sets no limit itself, and any node may have 1 MiB.
 const READS_MAX: usize = 32;
 /// A list of children counts as so many reads, since it may be larger than that.
 const LIST_WEIGHT: usize = 4;

@@ -16,6 +16,9 @@ use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
 use codec::{Read, ReadOutcome, Request, UNIMPLEMENTED};
 
+/// Reads in one request. The server holds several copies of a reply while it builds it.
+const MULTI_READ_MAX: usize = 8;
+
 /// How to reach an ensemble.
 #[derive(Clone, Debug)]
 pub struct Ensemble {
@@ -120,18 +123,24 @@ impl ZooKeeperSession {
         let request = |(aspect, path): &Read| {
             Request::read(*aspect, &path::absolute(&self.chroot, path), is_one_shot)
         };
-        let requests: Vec<Request> = reads.iter().map(request).collect();
-        if !is_one_shot {
-            let reply = self.connection.call(Request::multi_read(requests)).await?;
-            self.zxid = self.zxid.max(reply.zxid);
-            return Ok(reply.outcomes(reads)?);
-        }
-        let replies = self.connection.call_all(&requests).await?;
-        let outcomes = replies.into_iter().zip(reads).map(|(reply, (aspect, _))| {
-            self.zxid = self.zxid.max(reply.zxid);
-            Ok(reply.outcome(*aspect)?)
+        let parts = reads.chunks(if is_one_shot { 1 } else { MULTI_READ_MAX });
+        let requests = parts.clone().map(|part| match part {
+            [read] if is_one_shot => request(read),
+            _ => Request::multi_read(part.iter().map(request)),
         });
-        outcomes.collect()
+        let replies = self
+            .connection
+            .call_all(&requests.collect::<Vec<_>>())
+            .await?;
+        let mut outcomes = Vec::with_capacity(reads.len());
+        for (reply, part) in replies.into_iter().zip(parts) {
+            self.zxid = self.zxid.max(reply.zxid);
+            match part {
+                [(aspect, _)] if is_one_shot => outcomes.push(reply.outcome(*aspect)?),
+                _ => outcomes.extend(reply.outcomes(part)?),
+            }
+        }
+        Ok(outcomes)
     }
 
     /// The reads that the events so far call for.
