@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use crate::harness::state::{Dump, assert_same_state};
 use crate::harness::{
-    Binaries, Cluster, Source, Syncer, Version, Workload, assert_aligned,
-    assert_same_keys_and_values, at_one_revision, cases, eventually, merged, put_last, report,
-    seed, wait_in_sync, wait_same,
+    Binaries, Cluster, META_PREFIX, Source, Stored, Syncer, Version, Workload, assert_aligned,
+    assert_same_keys_and_values, at_one_revision, cases, eventually, merged, put_last, read_keys,
+    report, seed, wait_in_sync, wait_same,
 };
 use crate::proxy::{Condition, Direction, Proxies, Route};
 
@@ -131,7 +131,12 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         })
         .await?;
         let (revision, keys, copies) = at_one_revision(&ours, &theirs, SOON).await?;
-        let (later, copied) = (merged(&keys, &copies)?.len(), syncer.installations()?.len());
+        let pairs = keys.values().zip(copies.values());
+        let fields = |key: &Stored| (key.create_revision, key.mod_revision, key.version);
+        let later = pairs
+            .filter(|(key, copy)| fields(key) != fields(copy))
+            .count();
+        let copied = syncer.installations()?.len();
         println!(
             "{from} -> {to}: revision {revision}, {copied} comparisons, {later} of {} keys with other revisions",
             keys.len()
@@ -145,7 +150,13 @@ async fn differential(from: Version, to: Version) -> Result<()> {
     }
     syncer.terminate()?;
     ensure!(syncer.wait_exit(SOON).await? == Some(0));
-    assert_same_state(&Dump::read(dump.path())?, &primary).await
+    assert_same_state(&Dump::read(dump.path())?, &primary).await?;
+    // A comparison leaves a key alone whose value is the same. The promotion writes it again.
+    let (_, keys) = read_keys(&primary.client().await?).await?;
+    report("promote", &standby, &["--yes"]).await?;
+    let (_, mut copies) = read_keys(&standby.client().await?).await?;
+    copies.retain(|key, _| !key.starts_with(META_PREFIX));
+    merged(&keys, &copies).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

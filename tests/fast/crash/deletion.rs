@@ -98,7 +98,7 @@ fn check_end(way: &Way, primary: &Primary, revisions: Revisions, run: &str) {
     let stored = &state.keys[&reserved::checkpoint_key(STREAM)].value;
     let found = Checkpoint::decode(stored).unwrap();
     assert_eq!(
-        (found.index.0, found.deletion),
+        (found.index.0, found.deletion.clone()),
         (END + LATER, None),
         "{run}"
     );
