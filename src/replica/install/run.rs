@@ -74,22 +74,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             match message {
                 Message::Contents { keys, revision } => {
                     pending.revision = revision;
-                    self.checkpoint.expect_snapshot(target.index, revision);
-                    // A primary that went back does other things in revisions that the standby has.
-                    if revision < self.checkpoint.revision {
-                        self.checkpoint.numbering = Numbering::Own;
-                    }
-                    tracing::info!(%revision, keys, "read the snapshot, writing what differs");
-                    self.checkpoint.phase = Phase::Installing {
-                        index: target.index,
-                        term: target.term,
-                        basis,
-                    };
-                    self.show_install(|progress| {
-                        progress.stage = Stage::Writing;
-                        progress.keys = keys;
-                        progress.read = Some(Instant::now());
-                    });
+                    self.begin_writing(&target, basis, revision, keys);
                 }
                 Message::Update(update, tally) => {
                     self.install_update(*update, &mut pending).await?;
@@ -117,6 +102,26 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.backlog.merging.end();
         self.show_installed();
         Ok(())
+    }
+
+    /// The snapshot is read: it has so many keys at this revision.
+    fn begin_writing(&mut self, target: &Target, basis: Basis, revision: Revision, keys: usize) {
+        self.checkpoint.expect_snapshot(target.index, revision);
+        // A primary that went back does other things in revisions that the standby has.
+        if revision < self.checkpoint.revision {
+            self.checkpoint.numbering = Numbering::Own;
+        }
+        tracing::info!(%revision, keys, "read the snapshot, writing what differs");
+        self.checkpoint.phase = Phase::Installing {
+            index: target.index,
+            term: target.term,
+            basis,
+        };
+        self.show_install(|progress| {
+            progress.stage = Stage::Writing;
+            progress.keys = keys;
+            progress.read = Some(Instant::now());
+        });
     }
 
     /// The standby's current state, from the ledger or from its own keys.
