@@ -8,6 +8,7 @@ pub mod commands;
 pub mod fingerprint;
 pub mod ids;
 pub mod member;
+pub mod pager;
 pub mod pb;
 pub mod plural;
 pub mod range;

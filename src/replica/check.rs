@@ -264,23 +264,24 @@ impl<S: Standby + Leases> Replica<S> {
         let page = self.writer.page(&mut pages).await?;
         let strayed = page.iter().filter(|there| self.has_strayed(there));
         self.checks.found.strayed += strayed.count();
-        let last = page.last().filter(|_| !pages.is_over());
-        let (seen, rest) = range.split_after(last.map(|last| &last.key));
+        let seen = pages.rest().and_then(|rest| range.without(rest).pop());
+        let seen = seen.unwrap_or(range);
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
         let scope = &self.options.scope;
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);
-        let Some(later) = differing.get(MENDED_MAX).map(|it| it.name.clone()) else {
-            self.checks.found.keys += names.len();
-            if let Some(rest) = rest {
-                self.checks.rest.push(rest);
-                self.checks.pages = Some(pages);
-            }
-            return Ok(differing);
-        };
+        let later = differing.get(MENDED_MAX).map(|it| it.name.clone());
         differing.truncate(MENDED_MAX);
-        self.checks.found.keys += names.iter().filter(|name| **name < later).count();
-        let rest = range.intersection(&KeyRange::from(later));
-        self.checks.rest.extend(rest);
+        self.checks.found.keys += match later {
+            Some(later) => {
+                pages.seek(&later);
+                names.partition_point(|name| *name < later)
+            }
+            None => names.len(),
+        };
+        if let Some(rest) = pages.rest() {
+            self.checks.rest.push(rest.clone());
+            self.checks.pages = Some(pages);
+        }
         Ok(differing)
     }
 

@@ -20,7 +20,7 @@ use super::leased::Attaching;
 use super::standby::{Failure, Leases, Standby};
 use super::writer::{LeaseCall, StreamWriter, Written};
 use super::{CommitError, Replica, ReplicaOptions, WriteError};
-use crate::etcd::range::KeyRange;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range_set::RangeSet;
 use crate::ledger::checkpoint::{Checkpoint, Deletion, Phase};
 use crate::ledger::deletes_of;
@@ -99,16 +99,23 @@ impl<S: Standby + Leases> Deleting<'_, S> {
     /// long stretches.
     async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, WriteError> {
         let mut keys = Vec::new();
-        let mut next = ranges.iter().next().map(|range| range.start().clone());
-        while let Some(start) = next {
-            let page = KeyRange::from(start);
-            let page = self.writer.revisions(&page, KEYS_AT_ONCE).await?;
-            next = page.last().and_then(|(last, _)| {
-                let rest = ranges.iter().find_map(|range| range.after(last));
-                rest.map(|range| range.start().clone())
-            });
-            let found = page.into_iter().map(|(key, _)| key);
-            keys.extend(found.filter(|key| ranges.contains(key)));
+        for part in self.options.scope.standby_ranges() {
+            let inside = ranges.iter().filter_map(|range| range.intersection(part));
+            let Some(hull) = inside.reduce(|hull, range| hull.hull(&range)) else {
+                continue;
+            };
+            let mut pager = Pager::new(hull, PageSize::Keys(KEYS_AT_ONCE));
+            while let Some(request) = pager.request() {
+                let page = self.writer.revisions(&request.range, request.limit).await?;
+                pager.advance(&request, PageSummary::of_keys(&request, &page));
+                if let Some(rest) = pager.rest()
+                    && let Some(next) = ranges.iter().find_map(|range| range.intersection(rest))
+                {
+                    pager.seek(next.start());
+                }
+                let found = page.into_iter().map(|(key, _)| key);
+                keys.extend(found.filter(|key| ranges.contains(key)));
+            }
         }
         Ok(keys)
     }

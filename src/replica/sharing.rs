@@ -8,6 +8,7 @@ use super::leased::Attaching;
 use super::standby::{Leases, Standby};
 use super::{CommitError, Replica, WriteError};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
@@ -61,10 +62,12 @@ impl<S: Standby + Leases> Replica<S> {
             return Ok(());
         }
         for range in scope.standby_ranges() {
-            loop {
-                let page = self.writer.revisions(range, KEYS_AT_ONCE).await?;
+            let mut pager = Pager::new(range.clone(), PageSize::Keys(KEYS_AT_ONCE));
+            while let Some(request) = pager.request() {
+                let page = self.writer.revisions(&request.range, request.limit).await?;
+                pager.advance(&request, PageSummary::of_keys(&request, &page));
                 if page.is_empty() {
-                    break;
+                    continue;
                 }
                 self.checkpoint.phase = Phase::BY_CONTENT;
                 let deletes = page

@@ -19,6 +19,7 @@ use super::overlay::Overlay;
 use super::{Interruption, Reader, WatchedPrimary};
 use crate::client::{Cluster, Failure, record};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::with_causes;
 use crate::replica::install::Target;
@@ -27,10 +28,10 @@ use crate::snapshot::{self, DbFile};
 /// The least index of a copy: 0 and 1 stand for a standby that has never followed.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
 
-const PAGE_BYTES: u64 = 2 << 20;
-const FIRST_PAGE_KEYS: u32 = 16;
-/// A member counts all keys after a page, too, so many small pages cost it more.
-const PAGE_KEYS_MAX: u32 = 10_000;
+const PAGE_SIZE: PageSize = PageSize::Bytes {
+    target: 2 << 20,
+    first_limit: 16,
+};
 
 pub struct Copied {
     /// Delivers the revisions after the file's, and some before.
@@ -74,30 +75,27 @@ impl WatchedPrimary {
         spool: &mut Spool,
     ) -> Result<(Revision, Vec<Slot>), Interruption> {
         let mut overlay = Overlay::new(reader.start);
-        let (mut rest, mut limit) = (Some(self.range.clone()), FIRST_PAGE_KEYS);
+        let mut pager = Pager::new(self.range.clone(), PAGE_SIZE);
         loop {
-            if let Some(range) = &rest {
+            if let Some(request) = pager.request() {
+                let range = &request.range;
                 let options = GetOptions::new()
                     .with_range(range.request_end())
-                    .with_limit(limit.into());
+                    .with_limit(request.api_limit());
                 let mut page = match self.cluster.get_large(range.start(), options).await {
                     // The values here may be much larger than those before.
-                    Err(Failure::TooLarge(_) | Failure::Unknown(_)) if limit > 1 => {
-                        limit = limit.div_ceil(16);
-                        continue;
-                    }
+                    Err(Failure::TooLarge(_) | Failure::Unknown(_)) if pager.shrink() => continue,
                     page => page?,
                 };
                 let before = spool.bytes;
                 let slots = spool.store(page.take_kvs().into_iter().map(|kv| record(kv.0)))?;
-                rest = slots
-                    .last()
-                    .filter(|_| page.more())
-                    .and_then(|(key, _)| range.after(key));
-                let fitting = PAGE_BYTES * u64::from(limit) / (spool.bytes - before + 1);
-                limit = u32::try_from(fitting)
-                    .unwrap_or(u32::MAX)
-                    .clamp(1, PAGE_KEYS_MAX.min(limit * 8));
+                let last = slots.last().filter(|_| page.more());
+                let summary = PageSummary {
+                    keys: slots.len(),
+                    bytes: usize::try_from(spool.bytes - before).unwrap_or(usize::MAX),
+                    continues_after: last.map(|(key, _)| key.as_ref()),
+                };
+                pager.advance(&request, summary);
                 overlay.add_page(
                     Revision(page.header().map_or(0, ResponseHeader::revision)),
                     slots,

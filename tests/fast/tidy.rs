@@ -65,6 +65,7 @@ const PURE: &[&str] = &[
     "etcd/fingerprint",
     "etcd/ids",
     "etcd/member",
+    "etcd/pager/",
     "etcd/range",
     "etcd/range_set",
     "etcd/schema",

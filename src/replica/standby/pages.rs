@@ -4,67 +4,65 @@ use bytes::Bytes;
 
 use super::{Failure, KeyValue, Standby};
 use crate::etcd::ids::Revision;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 
-/// Bytes of keys and values wished for in one answer; a client takes 4 MiB by default.
-const PAGE_BYTES: usize = 1 << 20;
-const FIRST_LIMIT: usize = 4;
-/// Also for keys without values.
-const LIMIT_MAX: usize = 10_000;
+/// Starts small, since the ledger's values are large.
+const VALUES: PageSize = PageSize::adaptive(4);
+const REVISIONS: PageSize = PageSize::Keys(10_000);
 
 /// The unread part of a range.
 #[derive(Clone, Debug)]
-pub struct Pages {
-    rest: Option<KeyRange>,
-    limit: usize,
-}
+pub struct Pages(Pager);
 
 impl Pages {
     #[must_use]
     pub fn new(range: KeyRange) -> Self {
-        Self {
-            rest: Some(range),
-            limit: FIRST_LIMIT,
-        }
+        Self(Pager::new(range, VALUES))
     }
 
     /// True once the last key was read.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.rest.is_none()
+        self.rest().is_none()
+    }
+
+    /// The unread part. It may start well after the last key that was returned.
+    #[must_use]
+    pub fn rest(&self) -> Option<&KeyRange> {
+        self.0.rest()
+    }
+
+    /// Continues at `key`, which may have been read already.
+    pub fn seek(&mut self, key: &[u8]) {
+        self.0.seek(key);
     }
 
     /// The next keys with their values; empty at the end. After a failure the same page can be
     /// asked for again, and will be smaller.
     pub async fn next<S: Standby>(&mut self, standby: &mut S) -> Result<Vec<KeyValue>, Failure> {
-        let Some(range) = self.rest.clone() else {
-            return Ok(Vec::new());
-        };
-        let page = loop {
-            match standby.read_range(&range, self.limit).await {
-                Ok(page) => break page,
+        while let Some(request) = self.0.request() {
+            let page = match standby.read_range(&request.range, request.limit).await {
+                Ok(page) => page,
                 Err(failure) => {
-                    let is_single = self.limit == 1;
-                    self.limit = (self.limit / 2).max(1);
-                    // Fewer keys may fit.
-                    if is_single || !matches!(failure, Failure::TooLarge(_)) {
-                        return Err(failure);
+                    if self.0.shrink() && matches!(failure, Failure::TooLarge(_)) {
+                        continue;
                     }
+                    return Err(failure);
                 }
+            };
+            let last = page.last().filter(|_| page.len() == request.limit);
+            let summary = PageSummary {
+                keys: page.len(),
+                bytes: page.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
+                continues_after: last.map(|last| last.key.as_ref()),
+            };
+            self.0.advance(&request, summary);
+            if !page.is_empty() {
+                return Ok(page);
             }
-        };
-        let bytes: usize = page
-            .iter()
-            .map(|found| found.key.len() + found.value.len())
-            .sum();
-        let is_last = page.len() < self.limit;
-        self.rest = match page.last() {
-            Some(KeyValue { key: last, .. }) if !is_last => range.after(last),
-            _ => None,
-        };
-        let each = bytes / page.len().max(1) + 1;
-        self.limit = (PAGE_BYTES / each).clamp(1, LIMIT_MAX.min(self.limit * 8));
-        Ok(page)
+        }
+        Ok(Vec::new())
     }
 }
 
@@ -76,11 +74,12 @@ pub async fn read_all_revisions<S: Standby>(
     mut each: impl FnMut(Bytes, [Revision; 2]),
 ) -> Result<(), Failure> {
     for range in ranges {
-        let mut rest = Some(range.clone());
-        while let Some(range) = rest {
-            let page = standby.read_revisions(&range, LIMIT_MAX).await?;
-            let last = page.last().filter(|_| page.len() == LIMIT_MAX);
-            rest = last.and_then(|(key, _)| range.after(key));
+        let mut pager = Pager::new(range.clone(), REVISIONS);
+        while let Some(request) = pager.request() {
+            let page = standby
+                .read_revisions(&request.range, request.limit)
+                .await?;
+            pager.advance(&request, PageSummary::of_keys(&request, &page));
             for (key, revisions) in page {
                 each(key, revisions);
             }

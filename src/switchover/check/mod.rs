@@ -21,10 +21,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::difference::{Differences, Kind};
-use self::reader::{Reader, Unread, bytes_of};
+use self::reader::{PAGE_SIZE, Reader, Unread, bytes_of};
 use crate::client::{Role, Wait};
 use crate::config::Client;
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::Pager;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -129,13 +130,13 @@ impl CheckOptions {
         let mut both = Box::pin(Both::open(self, &mut report)).await?;
         let parts: Vec<KeyRange> = both.scope.parts().map(|(_, part)| part.clone()).collect();
         for part in parts {
-            let mut rest = Some(part);
-            while let Some(range) = rest {
-                rest = if self.quick {
-                    Box::pin(both.compare_known(range, &mut report)).await?
+            let mut pager = Pager::new(part, PAGE_SIZE);
+            while pager.rest().is_some() {
+                if self.quick {
+                    Box::pin(both.compare_known(&mut pager, &mut report)).await?;
                 } else {
-                    Box::pin(both.compare(range, &mut report)).await?
-                };
+                    Box::pin(both.compare(&mut pager, &mut report)).await?;
+                }
                 report.seconds = began.elapsed().as_secs_f64();
                 show(&report);
             }
@@ -203,9 +204,9 @@ impl<'a> Both<'a> {
         let (_, keys) = primary.cluster().size().await.unwrap_or_default();
         report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
-        let asked = standby.page_with(&KeyRange::single(&key), &key).await;
-        let (_, record) = asked.map_err(Fatal::from)?;
-        let checkpoint = decode(record)?;
+        let mut pager = Pager::new(KeyRange::single(&key), PAGE_SIZE);
+        let read = standby.page_with(&mut pager, &key).await?;
+        let checkpoint = decode(read.and_then(|(_, record)| record))?;
         if checkpoint.scope.mode == Mode::ZooKeeper {
             let message = "this stream follows ZooKeeper: give --zookeeper-servers in the place of --primary-endpoints";
             return Err(Fatal::new(Exit::Usage, message));
@@ -256,40 +257,38 @@ impl<'a> Both<'a> {
         Ok(())
     }
 
-    /// Compares the first keys of a range of the standby; returns the rest of the range.
-    async fn compare(
-        &mut self,
-        range: KeyRange,
-        report: &mut CheckReport,
-    ) -> Result<Option<KeyRange>, Fatal> {
+    /// Compares the next page of the standby.
+    async fn compare(&mut self, pager: &mut Pager, report: &mut CheckReport) -> Result<(), Fatal> {
         let key = reserved::checkpoint_key(&self.options.stream);
         let mut attempts = 0;
         let mut wait = Wait::new(DELETED_WITHIN);
         loop {
-            let (page, record) = self.standby.page_with(&range, &key).await?;
+            let Some((page, record)) = self.standby.page_with(pager, &key).await? else {
+                return Ok(());
+            };
             let checkpoint = decode(record)?;
             check_whole(&checkpoint)?;
             if checkpoint.deletion.is_some() && wait.again(DELETION, &UNDER_WAY).await {
+                pager.seek(page.range.start());
                 continue;
             }
             attempts += 1;
-            let (seen, rest) = range.split_after(page.continues_after());
-            self.primary.fit_as(&self.standby);
             let scope = &self.scope;
             let rows = self
                 .primary
-                .rows(scope, &seen, checkpoint.revision, true)
+                .rows(scope, &page, checkpoint.revision, true)
                 .await;
             let rows = match rows {
                 Ok(rows) => rows,
                 Err(Unread::Revision(_)) if attempts < ATTEMPTS_MAX => {
                     tokio::time::sleep(WAIT).await;
+                    pager.seek(page.range.start());
                     continue;
                 }
                 Err(error) => return Err(error.into()),
             };
             report.keys += rows.len() as u64;
-            report.bytes += bytes_of(&page) as u64;
+            report.bytes += bytes_of(&page.keys) as u64;
             report.revision = checkpoint.revision.0;
             report.latest_revision = self.primary.latest.0;
             report.differences.compare(&rows, &page.keys);
@@ -304,8 +303,7 @@ impl<'a> Both<'a> {
                     }
                 }
             }
-            self.standby.fit(&page);
-            return Ok(rest);
+            return Ok(());
         }
     }
 }

@@ -9,23 +9,20 @@ use super::difference::Row;
 use crate::client::{Cluster, Failure, Role, Wait};
 use crate::config::Client;
 use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::pager::{PageRequest, PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::KeyValue;
 use crate::replica::standby::shared::Copies;
 
-/// Bytes wished for in one answer.
-const PAGE_BYTES: usize = 1 << 20;
-const FIRST_LIMIT: i64 = 64;
-const LIMIT_MAX: i64 = 10_000;
+pub(super) const PAGE_SIZE: PageSize = PageSize::adaptive(64);
 /// How long one question is repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A cluster, and how much of it is read at a time.
+/// A cluster, and how fast it is read.
 pub(super) struct Reader {
     cluster: Cluster,
-    limit: i64,
     pace: Pace,
     /// Read in the place of the keys of a shared scope.
     pub(super) copies: Option<Copies>,
@@ -39,18 +36,12 @@ pub(super) enum Unread {
     Failed(Fatal),
 }
 
-#[derive(Default)]
 pub(super) struct Page {
     pub(super) keys: Vec<KeyValue>,
-    has_more: bool,
-}
-
-impl Page {
-    /// Its last key, if the range has more.
-    pub(super) fn continues_after(&self) -> Option<&Bytes> {
-        let last = self.keys.last().filter(|_| self.has_more);
-        last.map(|last| &last.key)
-    }
+    /// The range of which these are all keys.
+    pub(super) range: KeyRange,
+    /// The limit of its request.
+    limit: usize,
 }
 
 impl Reader {
@@ -62,7 +53,6 @@ impl Reader {
         Ok(Self {
             // Each attempt asks for less.
             cluster: Box::pin(client.cluster(role, Duration::ZERO).connected()).await?,
-            limit: FIRST_LIMIT,
             pace: Pace {
                 bytes_per_second_max,
                 since: Instant::now(),
@@ -77,116 +67,110 @@ impl Reader {
         &self.cluster
     }
 
-    /// Asks for a number of keys, perhaps fewer with each attempt.
+    /// Sends the pager's next request, with a lower limit after each failure. None at the end.
     async fn ask<T>(
         &mut self,
-        question: impl AsyncFn(&Cluster, i64) -> Result<T, Failure>,
-    ) -> Result<T, Unread> {
+        pager: &mut Pager,
+        question: impl AsyncFn(&Cluster, &[u8], GetOptions) -> Result<T, Failure>,
+    ) -> Result<Option<(PageRequest, T)>, Unread> {
         let mut wait = Wait::new(PATIENCE);
-        loop {
-            let asked = question(&self.cluster, self.limit);
+        while let Some(request) = pager.request() {
+            let range = self.stored(&request.range);
+            let options = GetOptions::new()
+                .with_range(range.request_end())
+                .with_limit(request.api_limit());
+            let asked = question(&self.cluster, range.start(), options);
             let failure = match Box::pin(asked).await {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => return Ok(Some((request, answer))),
                 Err(failure) => failure,
             };
             let texts = ["has been compacted", "is a future revision"];
             if texts.iter().any(|text| failure.reason().contains(text)) {
                 return Err(Unread::Revision(failure.reason().to_owned()));
             }
-            let is_too_large = matches!(failure, Failure::TooLarge(_)) && self.limit > 1;
+            // After any failure: the response may have been too large for the network.
+            let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));
             let helps = is_too_large || failure.suggests_another_endpoint();
             let what = format!("keys of the {}", self.cluster.role().name);
             if !helps || !wait.again(&what, &failure).await {
                 return Err(Unread::Failed(self.cluster.fatal("read", &failure)));
             }
-            // The answer may have been too large for the way.
-            self.limit = (self.limit / 4).max(1);
             if !is_too_large {
                 self.cluster.leave_endpoint();
             }
         }
+        Ok(None)
     }
 
-    /// The first keys of a range as they are now, and the value of another key at the same
-    /// revision.
+    /// The next page as it is now, and the value of another key at the same revision. None at the
+    /// end.
     pub(super) async fn page_with(
         &mut self,
-        range: &KeyRange,
+        pager: &mut Pager,
         other: &Bytes,
-    ) -> Result<(Page, Option<Bytes>), Unread> {
-        let (wanted, range) = (range, &self.stored(range));
-        let answer = self.ask(async |cluster, limit| {
-            let options = GetOptions::new().with_range(range.request_end());
+    ) -> Result<Option<(Page, Option<Bytes>)>, Unread> {
+        let asked = self.ask(pager, async |cluster, start, options| {
             let txn = Txn::new().and_then([
                 TxnOp::get(other.as_ref(), None),
-                TxnOp::get(range.start().as_ref(), Some(options.with_limit(limit))),
+                TxnOp::get(start, Some(options)),
             ]);
-            cluster.txn(&txn).await
+            match <[_; 2]>::try_from(cluster.txn(&txn).await?.op_responses()) {
+                Ok([TxnOpResponse::Get(other), TxnOpResponse::Get(page)]) => Ok((other, page)),
+                _ => Err(Failure::Unknown("a response without its keys".to_owned())),
+            }
         });
-        let answers = answer.await?.op_responses().into_iter();
-        let mut answers = answers.filter_map(|answer| match answer {
-            TxnOpResponse::Get(answer) => Some(answer),
-            TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
-        });
-        let other = answers.next().and_then(|mut answer| {
-            let found = answer.take_kvs().into_iter().next();
-            found.map(|found| found.into_key_value().1.into())
-        });
-        let page = answers
-            .next()
-            .map_or_else(Page::default, |answer| self.page(wanted, answer));
-        self.pace.took(bytes_of(&page)).await;
-        Ok((page, other))
+        let Some((request, (mut other, answer))) = asked.await? else {
+            return Ok(None);
+        };
+        let other = other.take_kvs().into_iter().next();
+        let other = other.map(|found| found.into_key_value().1.into());
+        Ok(Some((self.page(pager, &request, answer).await, other)))
     }
 
-    /// The first keys of a range, with their values, as they were at a revision.
+    /// The next page as it was at a revision. None at the end.
     pub(super) async fn page_at(
         &mut self,
-        range: &KeyRange,
+        pager: &mut Pager,
         revision: i64,
-    ) -> Result<Page, Unread> {
-        let (wanted, range) = (range, &self.stored(range));
-        let answer = self.ask(async |cluster, limit| {
-            let options = GetOptions::new()
-                .with_range(range.request_end())
-                .with_revision(revision)
-                .with_limit(limit);
-            cluster.get(range.start(), options).await
+    ) -> Result<Option<Page>, Unread> {
+        let asked = self.ask(pager, async |cluster, start, options| {
+            cluster.get(start, options.with_revision(revision)).await
         });
-        let answer = answer.await?;
-        let page = self.page(wanted, answer);
-        self.pace.took(bytes_of(&page)).await;
-        Ok(page)
+        Ok(match asked.await? {
+            Some((request, answer)) => Some(self.page(pager, &request, answer).await),
+            None => None,
+        })
     }
 
-    /// The primary's keys for `seen`, a range of the standby, as they were at a revision and under
-    /// their names there; without values if those are not wanted.
+    /// The primary's keys for a page of the standby, as they were at a revision and under their
+    /// names there; without values if those are not wanted.
     pub(super) async fn rows(
         &mut self,
         scope: &Scope,
-        seen: &KeyRange,
+        page: &Page,
         revision: Revision,
         has_values: bool,
     ) -> Result<Vec<Row>, Unread> {
         let mut rows = Vec::new();
-        let mut rest = scope.range_to_primary(seen);
-        while let Some(range) = rest {
-            let answer = self.ask(async |cluster, limit| {
-                let mut options = GetOptions::new()
-                    .with_range(range.request_end())
-                    .with_revision(revision.0)
-                    .with_limit(limit);
+        let Some(range) = scope.range_to_primary(&page.range) else {
+            return Ok(rows);
+        };
+        // One request, unless the standby is missing keys.
+        let mut pager = Pager::new(range, PageSize::adaptive(page.limit));
+        loop {
+            let asked = self.ask(&mut pager, async |cluster, start, mut options| {
                 if !has_values {
                     options = options.with_keys_only();
                 }
-                cluster.get(range.start(), options).await
+                cluster.get(start, options.with_revision(revision.0)).await
             });
-            let mut answer = answer.await?;
+            let Some((request, mut answer)) = asked.await? else {
+                return Ok(rows);
+            };
             if let Some(header) = answer.header() {
                 self.latest = Revision(header.revision());
             }
-            let has_more = answer.more();
-            let (mut last, mut bytes) = (None, 0);
+            let (mut last, mut bytes, keys) = (None, 0, answer.kvs().len());
             for kv in answer.take_kvs() {
                 let (created, modified) = (kv.create_revision(), kv.mod_revision());
                 let (version, lease) = (kv.version(), LeaseId(kv.lease()));
@@ -203,24 +187,14 @@ impl Reader {
                 }));
                 last = Some(key);
             }
+            let summary = PageSummary {
+                keys,
+                bytes,
+                continues_after: last.as_deref().filter(|_| answer.more()),
+            };
+            pager.advance(&request, summary);
             self.pace.took(bytes).await;
-            rest = last
-                .filter(|_| has_more)
-                .and_then(|last| range.after(&last));
         }
-        Ok(rows)
-    }
-
-    /// Reads pages of the wished size from now on, after one with these keys.
-    pub(super) fn fit(&mut self, page: &Page) {
-        let each = bytes_of(page) / page.keys.len().max(1) + 1;
-        let fitting = i64::try_from(PAGE_BYTES / each).unwrap_or(LIMIT_MAX);
-        self.limit = fitting.clamp(1, (self.limit * 2).min(LIMIT_MAX));
-    }
-
-    /// Reads as many keys at a time as another one, and one more.
-    pub(super) fn fit_as(&mut self, other: &Self) {
-        self.limit = other.limit + 1;
     }
 
     fn stored(&self, range: &KeyRange) -> KeyRange {
@@ -229,26 +203,39 @@ impl Reader {
             .map_or_else(|| range.clone(), |copies| copies.range(range))
     }
 
-    fn page(&self, range: &KeyRange, mut answer: GetResponse) -> Page {
-        let has_more = answer.more();
+    /// Moves the pager past a response, and waits as the rate limit requires.
+    async fn page(
+        &mut self,
+        pager: &mut Pager,
+        request: &PageRequest,
+        mut answer: GetResponse,
+    ) -> Page {
         let keys = answer.take_kvs().into_iter().map(KeyValue::from);
         let keys = keys.map(|kv| match &self.copies {
             Some(copies) => KeyValue {
-                key: copies.original(range, kv.key),
+                key: copies.original(&request.range, kv.key),
                 ..kv
             },
             None => kv,
         });
+        let keys: Vec<KeyValue> = keys.collect();
+        let last = keys.last().filter(|_| answer.more());
+        let summary = PageSummary {
+            keys: keys.len(),
+            bytes: bytes_of(&keys),
+            continues_after: last.map(|last| last.key.as_ref()),
+        };
+        self.pace.took(summary.bytes).await;
         Page {
-            keys: keys.collect(),
-            has_more,
+            range: pager.advance(request, summary),
+            limit: request.limit,
+            keys,
         }
     }
 }
 
-pub(super) fn bytes_of(page: &Page) -> usize {
-    let keys = page.keys.iter();
-    keys.map(|there| there.key.len() + there.value.len()).sum()
+pub(super) fn bytes_of(keys: &[KeyValue]) -> usize {
+    keys.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
 /// Keeps the load below a limit.

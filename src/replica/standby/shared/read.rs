@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use super::rule::{Copies, Owner, Pair, Standing, Version};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
 use crate::replica::lock::lease_of;
@@ -24,6 +25,15 @@ pub type Pairs = BTreeMap<Bytes, Pair>;
 pub enum Detail {
     Revisions,
     Values,
+}
+
+impl Detail {
+    fn page_keys(self) -> u16 {
+        match self {
+            Self::Revisions => 4_000,
+            Self::Values => 250,
+        }
+    }
 }
 
 impl Copies {
@@ -63,17 +73,21 @@ impl Copies {
         mut visit: impl FnMut(Bytes, Pair),
     ) -> Result<(), Failure> {
         for range in ranges {
-            let mut rest = Some(range.clone());
-            while let Some(range) = rest {
-                let (pairs, last) = self
-                    .read(cluster, std::slice::from_ref(&range), detail)
+            let mut pager = Pager::new(range.clone(), PageSize::Keys(detail.page_keys().into()));
+            while let Some(request) = pager.request() {
+                let (mut pairs, last) = self
+                    .read(cluster, std::slice::from_ref(&request.range), detail)
                     .await?;
+                pairs.retain(|key, _| last.as_ref().is_none_or(|last| key <= last));
+                let summary = PageSummary {
+                    keys: pairs.len(),
+                    bytes: 0,
+                    continues_after: last.as_deref(),
+                };
+                pager.advance(&request, summary);
                 for (key, pair) in pairs {
-                    if last.as_ref().is_none_or(|last| key <= *last) {
-                        visit(key, pair);
-                    }
+                    visit(key, pair);
                 }
-                rest = last.and_then(|last| range.after(&last));
             }
         }
         Ok(())
@@ -87,10 +101,12 @@ impl Copies {
         detail: Detail,
     ) -> Result<(Pairs, Option<Bytes>), Failure> {
         let get = |range: &KeyRange| {
-            let options = GetOptions::new().with_range(range.request_end());
+            let options = GetOptions::new()
+                .with_range(range.request_end())
+                .with_limit(detail.page_keys().into());
             let options = match detail {
-                Detail::Revisions => options.with_keys_only().with_limit(4_000),
-                Detail::Values => options.with_limit(250),
+                Detail::Revisions => options.with_keys_only(),
+                Detail::Values => options,
             };
             TxnOp::get(range.start().as_ref(), Some(options))
         };

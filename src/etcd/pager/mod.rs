@@ -1,0 +1,235 @@
+//! Plans the requests that read a key range in pages. Pure.
+//!
+//! etcd counts every key up to the end of the requested range, whatever the limit. Requesting
+//! "the next page of everything that is left" therefore costs it quadratic time. The pager gives
+//! each request an end that is only a few pages away.
+//!
+//! # Algorithm
+//! Keys are treated as fractions in base 256. A request reaches as far ahead of the cursor as the
+//! last four pages reached behind it, so nothing is assumed about the alphabet or the prefixes. If
+//! the page comes back short, the next request looks back four times as far, and so on until the
+//! history is exhausted and the end of the range is used. A range of up to four pages thus takes no
+//! extra request.
+//!
+//! The estimate affects only the cost: the cursor moves past nothing but what a response covered.
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+
+use super::range::KeyRange;
+
+/// How many pages a request should span, and the factor by which that grows after a short page.
+const WINDOW_PAGES: usize = 4;
+/// The factor by which the limit may grow after a page, and by which it shrinks after a failure.
+const LIMIT_STEP: usize = 8;
+const LIMIT_MAX: usize = 10_000;
+/// How many bytes an estimated end keeps after the prefix that it shares with the cursor.
+const END_PRECISION: usize = 8;
+/// A longer end is not used: it could push a request over the server's size limit.
+const END_BYTES_MAX: usize = 16 << 10;
+
+/// How many keys to request at a time.
+#[derive(Clone, Copy, Debug)]
+pub enum PageSize {
+    Keys(usize),
+    /// As many keys as fit into `target` bytes, judging by the previous page.
+    Bytes {
+        target: usize,
+        first_limit: usize,
+    },
+}
+
+impl PageSize {
+    /// Pages of about 1 MiB; a client accepts 4 MiB by default.
+    #[must_use]
+    pub const fn adaptive(first_limit: usize) -> Self {
+        Self::Bytes {
+            target: 1 << 20,
+            first_limit,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PageRequest {
+    pub range: KeyRange,
+    pub limit: usize,
+}
+
+impl PageRequest {
+    /// The limit as etcd's API takes it.
+    #[must_use]
+    pub fn api_limit(&self) -> i64 {
+        i64::try_from(self.limit).unwrap_or(i64::MAX)
+    }
+}
+
+/// What the pager needs to know about a response.
+#[derive(Clone, Copy, Debug)]
+pub struct PageSummary<'a> {
+    pub keys: usize,
+    /// Only used with [`PageSize::Bytes`].
+    pub bytes: usize,
+    /// The last key, if the requested range may have more.
+    pub continues_after: Option<&'a [u8]>,
+}
+
+impl<'a> PageSummary<'a> {
+    /// For a response without values that does not say whether more keys follow.
+    #[must_use]
+    pub fn of_keys<T>(request: &PageRequest, page: &'a [(Bytes, T)]) -> Self {
+        let last = page.last().filter(|_| page.len() == request.limit);
+        Self {
+            keys: page.len(),
+            bytes: page.iter().map(|(key, _)| key.len()).sum(),
+            continues_after: last.map(|(key, _)| key.as_ref()),
+        }
+    }
+}
+
+/// A past position of the cursor.
+#[derive(Clone, Debug)]
+struct Mark {
+    keys_read: usize,
+    cursor: Bytes,
+}
+
+/// The progress of reading one range.
+#[derive(Clone, Debug)]
+pub struct Pager {
+    range: KeyRange,
+    rest: Option<KeyRange>,
+    size: PageSize,
+    limit: usize,
+    /// How many pages the next request should span.
+    window_pages: usize,
+    keys_read: usize,
+    /// Oldest first. Their spacing grows with their age, so their number is logarithmic.
+    marks: Vec<Mark>,
+}
+
+impl Pager {
+    #[must_use]
+    pub fn new(range: KeyRange, size: PageSize) -> Self {
+        let (PageSize::Keys(limit)
+        | PageSize::Bytes {
+            first_limit: limit, ..
+        }) = size;
+        Self {
+            rest: Some(range.clone()),
+            range,
+            size,
+            // To etcd, 0 means no limit.
+            limit: limit.max(1),
+            window_pages: WINDOW_PAGES,
+            keys_read: 0,
+            marks: Vec::new(),
+        }
+    }
+
+    /// The unread part of the range; None at the end.
+    #[must_use]
+    pub fn rest(&self) -> Option<&KeyRange> {
+        self.rest.as_ref()
+    }
+
+    /// The next request; None at the end. Its response may be empty although more keys follow.
+    #[must_use]
+    pub fn request(&self) -> Option<PageRequest> {
+        let rest = self.rest.as_ref()?;
+        let window = self.window(rest.start());
+        let window = window.and_then(|window| window.intersection(rest));
+        Some(PageRequest {
+            range: window.unwrap_or_else(|| rest.clone()),
+            limit: self.limit,
+        })
+    }
+
+    /// Moves past the response to `request`. Returns the range of which it has all keys.
+    pub fn advance(&mut self, request: &PageRequest, page: PageSummary<'_>) -> KeyRange {
+        // A copy, so that no mark keeps the buffer of a response alive.
+        let last = page.continues_after.map(Bytes::copy_from_slice);
+        let (covered, _) = request.range.split_after(last.as_ref());
+        self.rest = covered.end().and_then(|end| self.rest_from(end));
+        self.window_pages = match last {
+            Some(_) => WINDOW_PAGES,
+            None => self.window_pages.saturating_mul(WINDOW_PAGES),
+        };
+        if page.keys > 0 {
+            self.keys_read += page.keys;
+            self.add_mark();
+            if let PageSize::Bytes { target, .. } = self.size {
+                let fitting = target / (page.bytes / page.keys + 1);
+                let most = self.limit.max(page.keys * LIMIT_STEP).min(LIMIT_MAX);
+                self.limit = fitting.clamp(1, most);
+            }
+        }
+        covered
+    }
+
+    /// Requests fewer keys after a failure. False if the limit was one key already.
+    pub fn shrink(&mut self) -> bool {
+        let before = self.limit;
+        self.limit = (before / LIMIT_STEP).max(1);
+        self.limit < before
+    }
+
+    /// Continues at `key`, which may be before or after the cursor.
+    pub fn seek(&mut self, key: &[u8]) {
+        let key = Bytes::copy_from_slice(key);
+        if self.rest.as_ref().is_none_or(|rest| key < rest.start()) {
+            self.window_pages = WINDOW_PAGES;
+        }
+        for mark in self.marks.iter_mut().filter(|mark| mark.cursor > key) {
+            mark.cursor = key.clone();
+        }
+        self.rest = self.rest_from(&key);
+    }
+
+    fn rest_from(&self, key: &Bytes) -> Option<KeyRange> {
+        self.range.intersection(&KeyRange::from(key.clone()))
+    }
+
+    /// The range that probably contains the next `window_pages` pages; None without an estimate.
+    fn window(&self, cursor: &Bytes) -> Option<KeyRange> {
+        let wanted = self.limit.saturating_mul(self.window_pages);
+        let since = self.keys_read.checked_sub(wanted)?;
+        let mark = self.marks.iter().rfind(|mark| mark.keys_read <= since)?;
+        KeyRange::between(cursor.clone(), extrapolate(&mark.cursor, cursor)?)
+    }
+
+    fn add_mark(&mut self) {
+        let Some(rest) = &self.rest else {
+            return;
+        };
+        self.marks.push(Mark {
+            keys_read: self.keys_read,
+            cursor: rest.start().clone(),
+        });
+        // Drops a mark whose neighbours are within a quarter of their age of each other.
+        let redundant = self.marks.windows(3).position(|three| {
+            let (older, newer) = (three[0].keys_read, three[2].keys_read);
+            newer - older <= (self.keys_read - newer) / 4
+        });
+        if let Some(before) = redundant {
+            self.marks.remove(before + 1);
+        }
+    }
+}
+
+/// `to + (to - from)` for `from <= to`, rounded down. None if that is too long or beyond all keys.
+fn extrapolate(from: &[u8], to: &[u8]) -> Option<Bytes> {
+    let digit = |key: &[u8], at: usize| i16::from(key.get(at).copied().unwrap_or(0));
+    let mut end = vec![0; from.len().max(to.len())];
+    let mut carry = 0;
+    for (at, byte) in end.iter_mut().enumerate().rev() {
+        let sum = 2 * digit(to, at) - digit(from, at) + carry;
+        [*byte, _] = sum.to_le_bytes();
+        carry = sum.div_euclid(256);
+    }
+    let shared = end.iter().zip(to).take_while(|(a, b)| a == b).count();
+    end.truncate(shared + END_PRECISION);
+    (carry == 0 && end.len() <= END_BYTES_MAX).then(|| end.into())
+}
