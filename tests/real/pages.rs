@@ -2,7 +2,8 @@
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use etcd_client::{Client, Txn, TxnOp};
+use etcd_client::{Client, GetOptions, Txn, TxnOp};
+use etcd_syncer::etcd::pager::{PageSize, PageSummary, Pager};
 use etcd_syncer::etcd::range::KeyRange;
 use etcd_syncer::etcd::session::AuthSession;
 use etcd_syncer::replica::standby::Pages;
@@ -58,5 +59,43 @@ async fn a_value_beyond_the_default_limits_is_read() -> Result<()> {
     let client = cluster.client().await?;
     let count = fill(&client, 0, 3, 8_000_000).await?;
     ensure!(read_all(&cluster).await? == count);
+    Ok(())
+}
+
+/// The `count` of a response is the number of keys that etcd visited for it.
+#[tokio::test]
+async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
+    const KEYS: usize = 20_000;
+    const LIMIT: usize = 50;
+    let cluster = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let mut client = cluster.client().await?;
+    fill(&client, 0, KEYS, 10).await?;
+    let range = KeyRange::prefix(&Bytes::from_static(b"p/"));
+    let mut pager = Pager::new(range, PageSize::Keys(LIMIT));
+    let (mut keys, mut requests, mut visited) = (Vec::new(), 0, 0);
+    while let Some(request) = pager.request() {
+        let options = GetOptions::new()
+            .with_range(request.range.request_end())
+            .with_limit(request.api_limit());
+        let start = request.range.start().to_vec();
+        let page = client.get(start, Some(options)).await?;
+        let last = page.kvs().last().filter(|_| page.more());
+        let summary = PageSummary {
+            keys: page.kvs().len(),
+            bytes: 0,
+            continues_after: last.map(|last| last.key()),
+        };
+        pager.advance(&request, summary);
+        keys.extend(page.kvs().iter().map(|kv| kv.key().to_vec()));
+        requests += 1;
+        visited += usize::try_from(page.count())?;
+    }
+    let expected = (0..KEYS).map(|number| format!("p/{number:08}").into_bytes());
+    ensure!(keys.into_iter().eq(expected));
+    // With the end of the whole range in each request it would be 200 times.
+    ensure!(visited <= 20 * KEYS, "{visited} keys visited");
+    ensure!(requests <= KEYS / LIMIT * 5 / 4, "{requests} requests");
+    // The standby's reader crosses empty pages, too.
+    ensure!(read_all(&cluster).await? == KEYS);
     Ok(())
 }

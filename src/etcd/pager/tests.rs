@@ -119,7 +119,6 @@ fn work_is_near_linear_for_any_distribution() {
                 let (keys, requests) = (model.keys.len(), model.requests);
                 let visits = model.visited / keys;
                 let case = format!("{name}, seed {seed}: {requests} requests, {visits} visits");
-                println!("{pages} pages, {case}");
                 assert!(visits <= visits_max, "{case}");
                 assert!(requests <= keys.div_ceil(LIMIT) * 3 / 2, "{case}");
             }
