@@ -153,8 +153,9 @@ impl LastPoll {
 
     async fn poll(&mut self, replica: &Replica<Etcd>) -> Result<Change, Failure> {
         let (state, cluster) = (replica.state(), &self.primary.cluster);
-        let asked = leases::to_poll(state, &cluster.leases().await?);
-        let mut change = leases::polled(state, cluster.granted_ttls(asked).await?);
+        let known = leases::known_in(state);
+        let asked = leases::to_poll(&known, &cluster.leases().await?);
+        let mut change = leases::polled(&known, cluster.granted_ttls(asked).await?);
         self.users.hurry();
         change.merge(&users_change(
             state,

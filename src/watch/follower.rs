@@ -20,6 +20,10 @@ use crate::pipeline::resolve::Change;
 const TTL_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the events of the held revision may take to come again.
 const REPEAT_PATIENCE: Duration = Duration::from_secs(15);
+/// A copy is used when the standby is missing more keys than this, and more than
+/// `CATCH_UP_KEYS_PER_REVISION` for each revision that `--watch-catch-up-max` allows.
+const CATCH_UP_KEYS: usize = 100_000;
+const CATCH_UP_KEYS_PER_REVISION: usize = 10;
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
@@ -145,7 +149,7 @@ impl<'a> Follower<'a> {
         primary
             .progress
             .send_modify(|progress| progress.verified = Some(head));
-        if self.mirror().state.position().index.0 == 0 {
+        if self.mirror().position().index.0 == 0 {
             // The stream of an empty primary has begun, too.
             self.send(|mirror| vec![mirror.update(Change::default())]);
         }
@@ -161,6 +165,19 @@ impl<'a> Follower<'a> {
             return Err(Interruption::Compare(format!(
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             )));
+        }
+        // A few revisions can contain a whole database. A watch would buffer it in memory, which the
+        // allocator does not return; a copy goes through a file.
+        if behind > 0
+            && let Some(keys) = primary.count_at(head).await?
+        {
+            let missing = keys.saturating_sub(self.mirror().keys.len());
+            let allowed = CATCH_UP_KEYS_PER_REVISION.saturating_mul(self.options.catch_up_max);
+            if missing > allowed.max(CATCH_UP_KEYS) {
+                return Err(Interruption::Compare(format!(
+                    "the standby is missing {missing} keys, too many to catch up with a watch"
+                )));
+            }
         }
         // A compaction at a revision drops its deletions, and a prefix may have no event there.
         let previous = Revision(held.0 - 1);
@@ -201,7 +218,7 @@ impl<'a> Follower<'a> {
 
     /// Without an answer the keys go on: they may be the last ones of a lost primary.
     async fn ttls(&self, revisions: &[Revised]) -> Ttls {
-        let leases = leases::in_doubt(&self.mirror().state, revisions);
+        let leases = leases::in_doubt(&self.mirror(), revisions);
         if leases.is_empty() {
             return Ttls::new();
         }

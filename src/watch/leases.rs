@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Mirror;
 use super::events::Revised;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Change, Lease, PrimaryState};
@@ -18,17 +19,42 @@ const KEYLESS_MAX: usize = 1_000;
 /// Granted TTLs in seconds; None for a lease that has ended.
 pub type Ttls = BTreeMap<LeaseId, Option<i64>>;
 
-pub(super) fn is_keyless(state: &PrimaryState, id: LeaseId) -> bool {
-    state.lease(id).is_none_or(|lease| lease.keys().len() == 0)
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KnownLease {
+    pub ttl: i64,
+    /// How many keys are attached to it.
+    pub keys: usize,
+}
+
+impl From<&Lease> for KnownLease {
+    fn from(lease: &Lease) -> Self {
+        Self {
+            ttl: lease.ttl(),
+            keys: lease.keys().len(),
+        }
+    }
+}
+
+pub type KnownLeases = BTreeMap<LeaseId, KnownLease>;
+
+#[must_use]
+pub fn known_in(state: &PrimaryState) -> KnownLeases {
+    let leases = state.leases();
+    leases.map(|(id, lease)| (id, lease.into())).collect()
+}
+
+pub(super) fn is_keyless(known: &KnownLeases, id: LeaseId) -> bool {
+    known.get(&id).is_none_or(|lease| lease.keys == 0)
 }
 
 /// The leases that may be without keys at some point of these revisions.
-pub(super) fn in_doubt(state: &PrimaryState, revisions: &[Revised]) -> Vec<LeaseId> {
+pub(super) fn in_doubt(mirror: &Mirror, revisions: &[Revised]) -> Vec<LeaseId> {
     let mut lost = BTreeMap::<LeaseId, usize>::new();
     for event in revisions.iter().flat_map(|revised| &revised.events) {
         lost.entry(LeaseId(event.lease)).or_default();
-        if let Some(known) = state
-            .key(&event.key)
+        if let Some(known) = mirror
+            .keys
+            .get(&event.key)
             .filter(|known| known.lease.0 != event.lease)
         {
             *lost.entry(known.lease).or_default() += 1;
@@ -36,21 +62,22 @@ pub(super) fn in_doubt(state: &PrimaryState, revisions: &[Revised]) -> Vec<Lease
     }
     lost.retain(|id, lost| {
         id.0 != 0
-            && state
-                .lease(*id)
-                .is_none_or(|lease| lease.keys().len() <= *lost)
+            && mirror
+                .leases
+                .get(id)
+                .is_none_or(|lease| lease.keys <= *lost)
     });
     lost.into_keys().collect()
 }
 
 /// The leases to ask about after a list. A missing one is confirmed, as the member may lag.
 #[must_use]
-pub fn to_poll(state: &PrimaryState, listed: &[LeaseId]) -> Vec<LeaseId> {
+pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
     let mut unknown: BTreeSet<LeaseId> = listed.iter().copied().collect();
     let (mut asked, mut keyless) = (Vec::new(), Vec::new());
-    for (id, lease) in state.leases() {
-        let (is_listed, has_keys) = (unknown.remove(&id), lease.keys().len() > 0);
-        if lease.ttl() == UNKNOWN_TTL || !(is_listed || has_keys) {
+    for (&id, lease) in known {
+        let (is_listed, has_keys) = (unknown.remove(&id), lease.keys > 0);
+        if lease.ttl == UNKNOWN_TTL || !(is_listed || has_keys) {
             asked.push(id);
         } else if !has_keys {
             keyless.push(id);
@@ -62,10 +89,10 @@ pub fn to_poll(state: &PrimaryState, listed: &[LeaseId]) -> Vec<LeaseId> {
 
 /// The news in a poll's answers. A lease with keys ends by the events that delete them.
 #[must_use]
-pub fn polled(state: &PrimaryState, mut leases: Ttls) -> Change {
+pub fn polled(known: &KnownLeases, mut leases: Ttls) -> Change {
     leases.retain(|id, ttl| {
-        let known = state.lease(*id).map(Lease::ttl);
-        known != *ttl && (is_keyless(state, *id) || (known == Some(UNKNOWN_TTL) && ttl.is_some()))
+        let old = known.get(id).map(|lease| lease.ttl);
+        old != *ttl && (is_keyless(known, *id) || (old == Some(UNKNOWN_TTL) && ttl.is_some()))
     });
     Change {
         leases,

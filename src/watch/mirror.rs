@@ -1,16 +1,19 @@
 //! Turns revisions and polls into numbered updates. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use super::events::Revised;
-use super::leases::{Ttls, UNKNOWN_TTL, is_keyless};
+use super::leases::{KnownLeases, Ttls, UNKNOWN_TTL, is_keyless, known_in, polled};
+use super::packed::{KeyState, PackedKeys};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, MemberId, Revision, Term};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::{Checkpoint, RecordedSource};
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::resolve::{Change, KeyMeta, Lease, Position, PrimaryState, Row, Value};
+use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, PrimaryState, Row, Value};
 use crate::pipeline::scope::Scope;
 
 const LEASES_PER_UPDATE: usize = 5_000;
@@ -68,22 +71,57 @@ pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Ch
 
 /// The primary's state after the last update that was sent. The replica's own lags by its backlog,
 /// which the primary may have compacted by then.
+///
+/// It exists beside the replica's state, so it keeps only what the watch needs, packed.
 pub struct Mirror {
-    pub(super) state: PrimaryState,
+    /// The position, users and roles. It has neither keys nor leases.
+    pub(super) keyless: PrimaryState,
+    pub(super) keys: PackedKeys,
+    pub(super) leases: KnownLeases,
+    /// Of the values that the last revision wrote; only those are compared again.
+    digests: BTreeMap<Bytes, Digest>,
     fingerprint: Fingerprint,
+}
+
+fn key_state(meta: &KeyMeta, is_attached: bool) -> KeyState {
+    KeyState {
+        created: meta.created,
+        modified: meta.modified,
+        version: meta.version,
+        lease: meta.lease,
+        is_attached,
+    }
 }
 
 impl Mirror {
     #[must_use]
-    pub fn new(state: PrimaryState, fingerprint: Option<Fingerprint>) -> Self {
+    pub fn new(state: &PrimaryState, fingerprint: Option<Fingerprint>) -> Self {
+        let mut keyless = PrimaryState::new(state.settings().clone(), state.position());
+        keyless.restore_auth(state.auth().clone());
+        let mut digests = BTreeMap::new();
+        let keys = PackedKeys::from_sorted(state.keys().map(|(key, meta)| {
+            if meta.modified == state.position().revision {
+                digests.insert(Bytes::copy_from_slice(key), meta.digest);
+            }
+            let lease = state.lease(meta.lease);
+            let is_attached = lease.is_some_and(|lease| lease.has_key(key));
+            (key, key_state(meta, is_attached))
+        }));
         Self {
-            state,
+            keyless,
+            keys,
+            leases: known_in(state),
+            digests,
             fingerprint: fingerprint.unwrap_or(UNSEEN),
         }
     }
 
+    pub(super) fn position(&self) -> Position {
+        self.keyless.position()
+    }
+
     pub(super) fn revision(&self) -> Revision {
-        self.state.position().revision
+        self.position().revision
     }
 
     /// Whether these events of the last revision are the ones that led to the state. Keys out of
@@ -100,11 +138,12 @@ impl Mirror {
             && change
                 .deletes
                 .iter()
-                .all(|range| self.state.keys_in(range).next().is_none())
-            && change
-                .puts
-                .iter()
-                .all(|(key, row)| self.state.key(key) == Some(&row.meta))
+                .all(|range| self.keys.range(range).next().is_none())
+            && change.puts.iter().all(|(key, row)| {
+                let is_same = |known: KeyState| known == key_state(&row.meta, known.is_attached);
+                self.keys.get(key).is_some_and(is_same)
+                    && self.digests.get(key) == Some(&row.meta.digest)
+            })
     }
 
     /// The update of the next revision. `ttls`: answers about the leases that are in doubt.
@@ -116,8 +155,8 @@ impl Mirror {
     ) -> Update {
         let mut change = self.net_effect(&revised.events);
         for id in change.puts.values().map(|row| row.meta.lease) {
-            if id.0 != 0 && is_keyless(&self.state, id) {
-                let known = self.state.lease(id).map(Lease::ttl);
+            if id.0 != 0 && is_keyless(&self.leases, id) {
+                let known = self.leases.get(&id).map(|lease| lease.ttl);
                 let ttl = ttls.get(&id).copied().flatten().unwrap_or(UNKNOWN_TTL);
                 change
                     .leases
@@ -127,27 +166,31 @@ impl Mirror {
         let previous = revised
             .events
             .iter()
-            .filter_map(|event| self.state.key(&event.key));
+            .filter_map(|event| self.keys.get(&event.key));
         let ended: BTreeSet<LeaseId> = previous
             .map(|meta| meta.lease)
             .filter(|id| ttls.get(id) == Some(&None))
             .collect();
         let is_merged = revised.revision.0 != self.revision().0 + 1;
-        self.state.restore_position(Position {
+        self.keyless.restore_position(Position {
             revision: revised.revision,
-            ..self.state.position()
+            ..self.position()
         });
+        let puts = change.puts.iter();
+        self.digests = puts
+            .map(|(key, row)| (key.clone(), row.meta.digest))
+            .collect();
         self.fingerprint = if sees_all_keys {
             revised.fingerprint()
         } else {
             UNSEEN
         };
         let mut update = self.update(change);
-        let ended = super::leases::polled(
-            &self.state,
+        let ended = polled(
+            &self.leases,
             ended.into_iter().map(|id| (id, None)).collect(),
         );
-        self.state.apply(&ended);
+        self.apply(&ended);
         update.change.merge(&ended);
         Update {
             is_merged,
@@ -157,17 +200,58 @@ impl Mirror {
 
     /// An update without a new revision.
     pub(super) fn update(&mut self, change: Change) -> Update {
-        let update = next_update(self.state.position(), Some(self.fingerprint), change);
-        self.state.apply(&update.change);
-        self.state.restore_position(update.position);
+        let update = next_update(self.position(), Some(self.fingerprint), change);
+        self.apply(&update.change);
+        self.keyless.restore_position(update.position);
         update
+    }
+
+    /// Does what [`PrimaryState::apply`] does. A lease is removed only when it has no keys.
+    fn apply(&mut self, change: &Change) {
+        for range in change.deletes.iter() {
+            let keys: Vec<_> = self.keys.range(range).collect();
+            for (key, _) in keys {
+                self.set_key(&key, None);
+            }
+        }
+        for (id, ttl) in &change.leases {
+            match ttl {
+                Some(ttl) => self.leases.entry(*id).or_default().ttl = *ttl,
+                None => drop(self.leases.remove(id)),
+            }
+        }
+        for (key, row) in &change.puts {
+            self.set_key(key, Some(&row.meta));
+        }
+        if change.auth.is_some() {
+            self.keyless.apply(&Change {
+                auth: change.auth.clone(),
+                ..Change::default()
+            });
+        }
+    }
+
+    fn set_key(&mut self, key: &[u8], meta: Option<&KeyMeta>) {
+        let new = meta.map(|meta| {
+            let lease = self.leases.get_mut(&meta.lease);
+            let is_attached = lease.is_some();
+            if let Some(lease) = lease {
+                lease.keys += 1;
+            }
+            key_state(meta, is_attached)
+        });
+        if let Some(old) = self.keys.set(key, new).filter(|old| old.is_attached)
+            && let Some(lease) = self.leases.get_mut(&old.lease)
+        {
+            lease.keys -= 1;
+        }
     }
 
     /// The next update carries it: one of its own could cost an aligned standby a revision.
     pub(super) fn compact(&mut self, compact_revision: Revision) {
-        self.state.restore_position(Position {
+        self.keyless.restore_position(Position {
             compact_revision,
-            ..self.state.position()
+            ..self.position()
         });
     }
 
@@ -183,7 +267,7 @@ impl Mirror {
                 modified: Revision(event.mod_revision),
                 version: event.version,
                 lease: LeaseId(event.lease),
-                digest: self.state.digest_key().digest(&event.value),
+                digest: self.keyless.digest_key().digest(&event.value),
             };
             change.put(
                 event.key.clone(),
@@ -201,18 +285,22 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
-    use crate::watch::leases::{in_doubt, polled, to_poll};
+    use crate::watch::leases::{in_doubt, to_poll};
 
     const LEASE: LeaseId = LeaseId(7);
 
-    fn mirror() -> Mirror {
+    fn empty() -> PrimaryState {
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[1; 32]),
             lease_ttl_min: 2,
             rules: Rules::newest(),
             voters: 1,
         };
-        Mirror::new(PrimaryState::new(settings, Position::START), None)
+        PrimaryState::new(settings, Position::START)
+    }
+
+    fn mirror() -> Mirror {
+        Mirror::new(&empty(), None)
     }
 
     /// Creates a key with the lease, or deletes it.
@@ -251,6 +339,41 @@ mod tests {
         }
     }
 
+    /// Starts with a key whose lease does not exist, and is rebuilt from the state now and then.
+    #[test]
+    fn it_stays_equal_to_a_state_that_applies_its_updates() {
+        for seed in 0..50 {
+            let rng = &mut fastrand::Rng::with_seed(seed);
+            let mut state = empty();
+            state.apply(&mirror().net_effect(&revised(1, "a", Some("v")).events));
+            let mut mirror = Mirror::new(&state, None);
+            for revision in 2..100 {
+                let key = ["a", "b", "c", "d"][rng.usize(..4)];
+                let mut next = revised(revision, key, rng.bool().then_some("v"));
+                next.events[0].lease *= rng.i64(0..3);
+                let ttls = Ttls::from([(LEASE, rng.bool().then_some(5))]);
+                let poll = mirror.update(polled(&mirror.leases, ttls.clone()));
+                for update in [poll, mirror.advance(&next, &ttls, false)] {
+                    state.apply(&update.change);
+                    state.restore_position(update.position);
+                }
+                let rebuilt = Mirror::new(&state, None);
+                let all = KeyRange::from(Bytes::new());
+                assert!(mirror.keys.range(&all).eq(rebuilt.keys.range(&all)));
+                assert_eq!(mirror.leases, rebuilt.leases, "seed {seed}");
+                assert_eq!(mirror.digests, rebuilt.digests, "seed {seed}");
+                assert!(rebuilt.recognises(&next, &Scope::all()));
+                if let Some(value) = next.events.iter_mut().find(|event| event.version > 0) {
+                    value.value = "other".into();
+                    assert!(!rebuilt.recognises(&next, &Scope::all()));
+                }
+                if rng.u8(..10) == 0 {
+                    mirror = rebuilt;
+                }
+            }
+        }
+    }
+
     #[test]
     fn an_id_that_is_granted_again_gets_its_new_ttl() {
         let mut mirror = mirror();
@@ -259,15 +382,15 @@ mod tests {
             &[(LEASE, Some(10))].into(),
             true,
         );
-        assert_eq!(in_doubt(&mirror.state, &[revised(3, "b", Some("v"))]), []);
+        assert_eq!(in_doubt(&mirror, &[revised(3, "b", Some("v"))]), []);
         let again = [revised(3, "a", None), revised(4, "a", Some("v"))];
-        assert_eq!(in_doubt(&mirror.state, &again), [LEASE]);
+        assert_eq!(in_doubt(&mirror, &again), [LEASE]);
         for revised in &again {
             mirror.advance(revised, &[(LEASE, Some(20))].into(), true);
         }
-        assert_eq!(mirror.state.lease(LEASE).map(Lease::ttl), Some(20));
+        assert_eq!(mirror.leases[&LEASE].ttl, 20);
         assert!(
-            polled(&mirror.state, [(LEASE, Some(10))].into()).is_empty(),
+            polled(&mirror.leases, [(LEASE, Some(10))].into()).is_empty(),
             "a late answer"
         );
         let ended = mirror.advance(&revised(5, "a", None), &[(LEASE, None)].into(), true);
@@ -278,12 +401,12 @@ mod tests {
     fn a_ttl_that_was_not_told_is_asked_for_again() {
         let mut mirror = mirror();
         mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
-        assert_eq!(to_poll(&mirror.state, &[LEASE]), [LEASE]);
+        assert_eq!(to_poll(&mirror.leases, &[LEASE]), [LEASE]);
         assert!(
-            polled(&mirror.state, [(LEASE, None)].into()).is_empty(),
+            polled(&mirror.leases, [(LEASE, None)].into()).is_empty(),
             "it still has a key"
         );
-        mirror.update(polled(&mirror.state, [(LEASE, Some(5))].into()));
-        assert_eq!(to_poll(&mirror.state, &[LEASE, LeaseId(8)]), [LeaseId(8)]);
+        mirror.update(polled(&mirror.leases, [(LEASE, Some(5))].into()));
+        assert_eq!(to_poll(&mirror.leases, &[LEASE, LeaseId(8)]), [LeaseId(8)]);
     }
 }

@@ -20,6 +20,7 @@ mod history;
 pub mod leases;
 mod mirror;
 mod overlay;
+mod packed;
 mod polls;
 mod primary;
 mod progress;

@@ -8,12 +8,12 @@ use etcd_client::GetOptions;
 use tokio::time::sleep;
 
 use super::{
-    Follower, Interruption, NOT_ROOT, Poll, Progress, Users, WatchedPrimary, in_parts, leases,
-    users_change,
+    Follower, Interruption, Mirror, NOT_ROOT, Poll, Progress, Users, WatchedPrimary, in_parts,
+    leases, users_change,
 };
 use crate::client::Failure;
 use crate::etcd::range::KeyRange;
-use crate::pipeline::resolve::{Change, PrimaryState};
+use crate::pipeline::resolve::Change;
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -124,10 +124,10 @@ impl Follower<'_> {
         }
     }
 
-    async fn send_polled(&self, change: impl FnOnce(&PrimaryState) -> Change) {
+    async fn send_polled(&self, change: impl FnOnce(&Mirror) -> Change) {
         self.verified().await;
         self.send(|mirror| {
-            let parts = in_parts(change(&mirror.state)).into_iter();
+            let parts = in_parts(change(mirror)).into_iter();
             parts
                 .filter(|part| !part.is_empty())
                 .map(|part| mirror.update(part))
@@ -142,21 +142,23 @@ impl Follower<'_> {
             Err(Failure::Refused(_)) => (Vec::new(), Some(NOT_LISTED.to_owned())),
             listed => (listed?, None),
         };
-        let asked = leases::to_poll(&self.mirror().state, &listed);
+        let asked = leases::to_poll(&self.mirror().leases, &listed);
         let ttls = primary.cluster.granted_ttls(asked).await?;
-        self.send_polled(|state| leases::polled(state, ttls)).await;
+        self.send_polled(|mirror| leases::polled(&mirror.leases, ttls))
+            .await;
         Ok(warning)
     }
 
     async fn poll_users(&self, primary: &WatchedPrimary, users: &mut Users) -> Polled {
         self.verified().await;
         primary.check_history().await?;
-        let known = self.mirror().state.auth().clone();
+        let known = self.mirror().keyless.auth().clone();
         let new = match users.read(primary, &known).await {
             Err(failure) if failure.is_denied() => return Ok(Some(NOT_ROOT.to_owned())),
             new => new?,
         };
-        self.send_polled(|state| users_change(state, &new)).await;
+        self.send_polled(|mirror| users_change(&mirror.keyless, &new))
+            .await;
         Ok(users.warning.clone())
     }
 
@@ -165,7 +167,7 @@ impl Follower<'_> {
         self.verified().await;
         primary.check_history().await?;
         self.count(primary).await?;
-        let at = self.mirror().state.position();
+        let at = self.mirror().position();
         let compacted = primary
             .compact_revision(at.compact_revision, at.revision)
             .await?;
@@ -177,7 +179,7 @@ impl Follower<'_> {
     pub(super) async fn count(&self, primary: &WatchedPrimary) -> Result<bool, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
-            (mirror.revision(), mirror.state.keys().len())
+            (mirror.revision(), mirror.keys.len())
         };
         match primary.count_at(revision).await? {
             Some(theirs) if theirs != ours => Err(Interruption::Compare(format!(
@@ -211,10 +213,10 @@ impl Follower<'_> {
     ) -> Result<Option<KeyRange>, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
-            let keys = mirror.state.keys_in(range).take(AUDIT_PAGE_KEYS);
+            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS);
             let keys = keys.map(|(key, meta)| {
                 (
-                    Bytes::copy_from_slice(key),
+                    Bytes::from(key),
                     [meta.created.0, meta.modified.0, meta.version],
                 )
             });

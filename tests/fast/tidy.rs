@@ -140,6 +140,7 @@ const PURE: &[&str] = &[
     "watch/leases",
     "watch/mirror",
     "watch/overlay",
+    "watch/packed",
     "watch/progress",
     "switchover/check/difference",
     "zookeeper/client/codec",

@@ -185,7 +185,7 @@ impl Stream<'_> {
     ) -> ControlFlow<Ending, String> {
         // No event ends a freeze, and a switch-over marks its own.
         replica.checkpoint_mut().frozen = None;
-        let mirror = Mirror::new(replica.state().clone(), replica.checkpoint().fingerprint);
+        let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
         let (updates, entries) = mpsc::unbounded_channel();
         let follower = Follower::new(&self.primary, self.options, mirror, updates);
         let (_judging, judge) = watch::channel(Ok(Judge::Rules(Rules::newest())));

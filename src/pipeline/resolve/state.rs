@@ -73,6 +73,11 @@ impl Lease {
         self.remaining
     }
 
+    #[must_use]
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.keys.contains(key)
+    }
+
     /// The keys attached to it, ascending.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.keys.iter().map(AsRef::as_ref)

@@ -8,6 +8,7 @@ mod verbs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
@@ -63,6 +64,23 @@ async fn said(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, Str
         output.status.success(),
         text.split_whitespace().collect::<Vec<_>>().join(" "),
     ))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let mut client = primary.client().await?;
+    for txn in 0..801 {
+        let puts = (0..125).map(|put| TxnOp::put(format!("{txn}/{put}"), "", None));
+        client
+            .txn(Txn::new().and_then(Vec::from_iter(puts)))
+            .await?;
+    }
+    let mut syncer = watching(&primary, &standby, &[]).await?;
+    let status = wait_in_sync(&mut syncer, &primary).await?;
+    assert_eq!(status["source"]["figures"]["comparisons"], 1);
+    assert_eq!(status["primary_state"]["keys"], 801 * 125);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
