@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::harness::{Cluster, Syncer, Version, attach_within};
+use crate::harness::{Cluster, Source, Syncer, Version, attach_within};
 use crate::snapshots::fill;
 
 const WITHIN: Duration = Duration::from_secs(120);
@@ -24,7 +24,25 @@ async fn received_bytes(syncer: &Syncer) -> Result<u64> {
     Ok(channels.filter_map(serde_json::Value::as_u64).sum())
 }
 
-async fn sizes(keys: usize) -> Result<()> {
+/// The resident memory now, and its peak.
+fn memory(syncer: &Syncer) -> Result<String> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", syncer.pid()))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kib = line.and_then(|line| line.trim().strip_suffix(" kB"));
+    let bytes = kib.context("no VmRSS")?.parse::<u64>()? * 1024;
+    let peak = syncer.peak_rss_bytes()?;
+    Ok(format!("{bytes} bytes, at most {peak}"))
+}
+
+async fn wait_in_sync(syncer: &mut Syncer) -> Result<()> {
+    let is_in_sync = |status: &serde_json::Value| {
+        status["phase"] == "streaming" && status["not_in_sync"].is_null()
+    };
+    syncer.wait_status("in sync", WITHIN, is_in_sync).await?;
+    Ok(())
+}
+
+async fn sizes(source: Source, keys: usize) -> Result<()> {
     let cluster = || {
         Cluster::builder(Version::V3_6)
             .no_fsync()
@@ -32,18 +50,12 @@ async fn sizes(keys: usize) -> Result<()> {
     };
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
     fill(&primary, keys).await?;
-    let builder = Syncer::builder(&primary, &standby)?;
+    let builder = Syncer::builder(&primary, &standby)?.source(source);
     let (mut syncer, _) = attach_within(&primary, builder, WITHIN).await?;
+    wait_in_sync(&mut syncer).await?;
     let status = syncer.status().await?;
-    println!("{keys} keys:");
-    println!(
-        "  snapshot    {} bytes sent",
-        status["snapshot"]["received_bytes"]
-    );
-    println!(
-        "  memory      {} bytes at most while it is installed",
-        syncer.peak_rss_bytes()?
-    );
+    println!("{keys} keys, source {source:?}:");
+    println!("  memory      {} after the first copy", memory(&syncer)?);
     println!(
         "  ledger      {} bytes",
         status["primary_state"]["ledger_bytes"]
@@ -55,15 +67,15 @@ async fn sizes(keys: usize) -> Result<()> {
     println!("  databases   {theirs} bytes, and {ours} of the standby");
 
     syncer.respawn()?;
-    let is_streaming = |status: &serde_json::Value| status["phase"] == "streaming";
-    syncer
-        .wait_status("it goes on", WITHIN, is_streaming)
-        .await?;
-    println!(
-        "  memory      {} bytes after a restart",
-        syncer.peak_rss_bytes()?
-    );
+    wait_in_sync(&mut syncer).await?;
+    println!("  memory      {} after a restart", memory(&syncer)?);
+    if source == Source::Watch {
+        // Only the peer transport counts the bytes that it receives.
+        return Ok(());
+    }
 
+    let sent = &status["snapshot"]["received_bytes"];
+    println!("  snapshot    {sent} bytes sent");
     let before = received_bytes(&syncer).await?;
     let client = primary.client().await?;
     for number in 0..PUTS {
@@ -83,7 +95,9 @@ async fn sizes(keys: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sizes_by_number_of_keys() -> Result<()> {
     for keys in [100_000, 500_000] {
-        Box::pin(sizes(keys)).await?;
+        for source in [Source::Raft, Source::Watch] {
+            Box::pin(sizes(source, keys)).await?;
+        }
     }
     Ok(())
 }
