@@ -166,7 +166,7 @@ impl<'a> Follower<'a> {
                 "the standby is {behind} revisions behind, more than --watch-catch-up-max"
             )));
         }
-        // A few revisions can contain a whole database. A watch would buffer it in memory, which the
+        // A few revisions can contain a whole database. A watch would buffer it in memory that the
         // allocator does not return; a copy goes through a file.
         if behind > 0
             && let Some(keys) = primary.count_at(head).await?
