@@ -58,8 +58,8 @@
 //!    the stream's [`pipeline::scope`]: neither is written, deleted or compared.
 //! 9. Values, passwords and hashes are never shown: the types that hold them do not print them.
 //!
-//! Deliberately absent: a vote, a campaign, a proposal, a tick of raft's clock, a cache of values,
-//! an automatic retry of writes.
+//! Deliberately absent: a vote, a campaign, a proposal to the primary, a tick of raft's clock, a
+//! cache of values, an automatic retry of writes.
 #![cfg_attr(
     test,
     allow(

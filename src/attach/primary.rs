@@ -339,6 +339,7 @@ fn client(
         access: Access::NoPassword,
         session: AuthSession::new(None),
         timeout: PATIENCE,
+        peer_port: None,
     })
 }
 

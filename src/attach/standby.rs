@@ -2,6 +2,7 @@
 //! IO.
 
 mod limits;
+mod ordered;
 
 use etcd_client::AlarmType;
 
@@ -176,6 +177,7 @@ async fn check_limits(
         return Ok(());
     }
     let members = cluster.member_list().await?;
+    Box::pin(ordered::check(config, contact, &members, report)).await?;
     let standby = &config.standby;
     let asking = limits::of(&members, &standby.endpoints, &standby.session);
     let (ours, silent) = Box::pin(asking).await;

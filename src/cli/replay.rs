@@ -13,6 +13,7 @@ use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::replay::{self, ReplayFrom, ReplayReport, Tail};
+use crate::replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use crate::status::Events;
 
 /// Options of `replay`.
@@ -75,7 +76,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
     let standby = args.standby.check()?;
-    let replica = args.stream.check(&standby)?;
+    let mut replica = args.stream.check(&standby)?;
+    if replica.exact_replay_max == ReplayLimit::Auto {
+        replica.exact_replay_max = FILES_REPLAY_LIMIT;
+    }
     let commands = Commands::new(&standby.reached, &Reached::default(), &replica.stream, "");
     let options = replay::ReplayOptions {
         from,

@@ -20,6 +20,7 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
         let mut board = Board::new(&config.replica.stream, scope, config.protected());
         board.url = config.url();
         board.source_name = config.source.name();
+        board.peer_port = config.standby.peer_port.clone();
         board.events = events;
         board.check_every = config.replica.check_every;
         board.commands = config.commands();

@@ -137,12 +137,16 @@ impl<'a> Next<'a> {
             .iter()
             .any(|url| url.starts_with("https:"));
         let scheme = if is_tls { "https" } else { "http" };
+        let peer_urls = members.iter().unique_by(|(name, _)| name);
+        let peer_urls = peer_urls.map(|(_, url)| url).join(",");
+        let peer_urls = option("standby-peer-urls", &peer_urls);
         let run = if source == SourceKind::Watch {
             command(&[
                 "etcd-syncer run --source watch",
                 &option("stream", &report.stream),
                 &option("primary-endpoints", &report.primary_endpoints.join(",")),
                 "--standby-endpoints=http://HOST1:2379",
+                &peer_urls,
             ])
         } else {
             command(&[
@@ -153,6 +157,7 @@ impl<'a> Next<'a> {
                 &format!("--listen-peer-url={scheme}://0.0.0.0:2390"),
                 &format!("--advertise-peer-url={scheme}://THIS_HOST:2390"),
                 "--standby-endpoints=http://HOST1:2379",
+                &peer_urls,
             ])
         };
         Self {
@@ -248,6 +253,8 @@ mod tests {
         let quoted =
             r"--primary-peer-urls='http://p:2380;`x`'\''' --primary-endpoints=http://p:2379";
         assert!(next.run.contains(quoted), "{}", next.run);
+        let ordered = " --standby-peer-urls=http://a:1,http://b:1";
+        assert!(next.run.ends_with(ordered), "{}", next.run);
         for bad in ["", "a", "=http://a:1", "a="] {
             assert!(member(bad).is_err(), "{bad}");
         }

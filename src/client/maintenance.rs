@@ -5,8 +5,7 @@ use std::fs::File;
 use std::time::Duration;
 
 use etcd_client::{
-    AlarmAction, AlarmOptions, AlarmType, Compare, CompareOp, HashKvResponse, MemberAddOptions,
-    StatusResponse, Txn, TxnOp,
+    AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, StatusResponse,
 };
 use futures_util::future;
 use futures_util::stream::{self, StreamExt};
@@ -19,8 +18,6 @@ use crate::exit::{Exit, Fatal};
 
 /// Requests under way at a time.
 const AT_A_TIME: usize = 64;
-/// Entries that are made before the raft index is looked at again.
-const ENTRIES_MAX: u64 = 4_000;
 /// How long the next part of a snapshot may take; the first comes once a backend has committed.
 const PART_PATIENCE: Duration = Duration::from_secs(60);
 /// A database of 8 GB takes a minute.
@@ -189,35 +186,6 @@ impl Cluster {
         let asked = self.ask(|to| async move { to.client.auth_client().user_list().await });
         let listed = asked.await.map(drop);
         listed.map_err(|failure| self.fatal("list the users of", &failure))
-    }
-
-    /// Raises its raft index to `to`, unless more than `most` entries are missing.
-    pub async fn raise_index(&self, to: RaftIndex, most: u64) -> Result<RaftIndex, Fatal> {
-        let mut now = self.index().await?;
-        if to.0.saturating_sub(now.0) > most {
-            return Ok(now);
-        }
-        // Entries that other clients write meanwhile count, too.
-        while now < to {
-            let added = self.add_entries((to.0 - now.0).min(ENTRIES_MAX)).await;
-            added.map_err(|failure| self.fatal("raise the raft index of", &failure))?;
-            now = self.index().await?;
-        }
-        Ok(now)
-    }
-
-    /// Transactions that change nothing.
-    async fn add_entries(&self, count: u64) -> Result<(), Failure> {
-        let never = Compare::version("-", CompareOp::Less, 0);
-        let nothing = Txn::new()
-            .when([never])
-            .and_then([TxnOp::put("-", "", None)]);
-        let entries = (0..count).map(|_| self.txn(&nothing));
-        let mut entries = stream::iter(entries).buffer_unordered(AT_A_TIME);
-        while let Some(answer) = entries.next().await {
-            answer?;
-        }
-        Ok(())
     }
 
     /// A digest of all keys with their history, as the member at the endpoint in use has them at a

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::ConfigError;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::protection::Protection;
+use super::standby_peers::StandbyPeerArgs;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
@@ -16,7 +17,7 @@ use crate::etcd::secret::Credentials;
 use crate::etcd::session::AuthSession;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::Access;
-use crate::replica::standby::Etcd;
+use crate::replica::standby::{Etcd, PeerPort};
 use crate::tls::{Link, MinVersion, Tls, TlsSettings};
 
 /// The standby, as every subcommand that writes to it is told of it.
@@ -89,6 +90,9 @@ pub struct StandbyArgs {
         value_name = "TIME"
     )]
     standby_timeout: Duration,
+
+    #[command(flatten)]
+    peers: StandbyPeerArgs,
 
     #[command(flatten)]
     tls: TlsArgs,
@@ -165,6 +169,8 @@ pub struct Client {
     pub timeout: Duration,
     /// The same for printed commands.
     pub reached: Reached,
+    /// Set for a standby that gets ordered writes.
+    pub peer_port: Option<PeerPort>,
 }
 
 impl Client {
@@ -190,7 +196,7 @@ impl Client {
     /// The standby as a command reads and writes it.
     #[must_use]
     pub fn open(&self) -> Etcd {
-        Etcd::new(self.cluster(Role::STANDBY, PATIENCE))
+        Etcd::new(self.cluster(Role::STANDBY, PATIENCE)).with_peer_port(self.peer_port.clone())
     }
 }
 
@@ -214,7 +220,9 @@ impl StandbyArgs {
             password: login::password(self.standby_password_file, STANDBY_PASSWORD)?,
             timeout: self.standby_timeout,
         };
-        client.check()
+        let mut client = client.check()?;
+        client.peer_port = self.peers.check(self.tls.min_version)?;
+        Ok(client)
     }
 
     /// Oldest version of TLS that is spoken on any link.
@@ -318,6 +326,7 @@ impl Parts {
             session: AuthSession::new(credentials).or_password(former).over(tls),
             timeout: self.timeout,
             reached,
+            peer_port: None,
         })
     }
 }

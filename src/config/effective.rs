@@ -11,6 +11,7 @@ use super::login::{PASSWORDS, PasswordSource};
 use super::spelling::is_set;
 use super::values::Listen;
 use super::{Config, File, SourceConfig, Urls};
+use crate::replica::ReplayLimit;
 use crate::tls::shown_path;
 
 #[derive(Debug, Serialize)]
@@ -125,7 +126,12 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
         choice.map_or(text, |choice| choice.get_name().to_owned())
     });
     let time = |time: &Duration| humantime::format_duration(*time).to_string();
+    let limit = |limit: &ReplayLimit| match limit {
+        ReplayLimit::Auto => "auto".to_owned(),
+        ReplayLimit::Fixed(fixed) => time(fixed),
+    };
     let texts = each(matches, id, time)
+        .or_else(|| each(matches, id, limit))
         .or_else(|| each(matches, id, |urls: &Urls| urls.join(",")))
         .or_else(|| each(matches, id, |listen: &Listen| listen.url.clone()))
         .or_else(|| each(matches, id, String::clone))

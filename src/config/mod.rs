@@ -15,6 +15,7 @@ mod protection;
 mod retired;
 mod source;
 mod spelling;
+mod standby_peers;
 mod stream;
 mod units;
 mod url;
@@ -44,7 +45,7 @@ use tracing::Level;
 use crate::client::Role;
 use crate::etcd::commands::{Commands, Reached};
 use crate::replica;
-use crate::replica::standby::Etcd;
+use crate::replica::standby::{Etcd, PeerPort};
 use crate::tls::{Link, Tls};
 use protection::Protection;
 use units::lock_ttl;
@@ -278,7 +279,7 @@ impl Config {
         endpoints.rotate_left(first.unwrap_or_default());
         // Its writer knows how long to wait.
         let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
-        Etcd::new(cluster)
+        Etcd::new(cluster).with_peer_port(standby.peer_port)
     }
 
     /// The TLS configuration of each link that has one.
@@ -287,8 +288,9 @@ impl Config {
         let clients = [Some(&self.standby), self.primary.as_ref()];
         let clients = clients.into_iter().flatten();
         let links = clients.filter_map(|client| client.session.tls());
-        let ours = [self.source.tls(), self.status_tls.as_ref()];
-        links.chain(ours.into_iter().flatten()).cloned().collect()
+        let standby_peers = self.standby.peer_port.as_ref().and_then(PeerPort::tls);
+        let others = [standby_peers, self.source.tls(), self.status_tls.as_ref()];
+        links.chain(others.into_iter().flatten()).cloned().collect()
     }
 }
 

@@ -40,7 +40,8 @@ pub struct Watching {
     pub poll_every: Duration,
 
     /// With --source watch: most revisions that a watch is asked to catch up, which holds up the
-    /// primary's writes. A standby that lacks more is compared with a copy of the primary.
+    /// primary's writes. A standby that is missing more, or over ten times as many keys and at
+    /// least 100,000, is compared with a copy of the primary.
     #[arg(
         long = "watch-catch-up-max",
         env = "ETCD_SYNCER_WATCH_CATCH_UP_MAX",

@@ -1,7 +1,6 @@
 //! Options of a replication: which keys, and how they are written.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::units::{at_least, period, size};
 use super::values::{choice, stream};
@@ -9,7 +8,7 @@ use super::{Client, ConfigError};
 use crate::pipeline::HistoryPolicy;
 use crate::pipeline::plan::CompactionPolicy;
 use crate::pipeline::scope::{self, Mode, Prefixes, Scope};
-use crate::replica::{self, Revisions};
+use crate::replica::{self, ReplayLimit, Revisions};
 
 /// Which replication is meant.
 #[derive(Clone, Debug, clap::Args)]
@@ -123,16 +122,24 @@ pub struct StreamArgs {
 
     /// How long a standby with the primary's revisions may need to catch up one revision at a time.
     /// A longer backlog is merged, which is many times as fast; clients that ask for merged
-    /// revisions after a promotion are told "compacted". 0s merges beyond 500 entries.
+    /// revisions after a promotion get "compacted". auto allows 1s, or a fifth of the outage that
+    /// caused the backlog, and 30s in `replay`. 0s merges beyond 500 entries.
     #[arg(
         long,
         env = "ETCD_SYNCER_EXACT_REPLAY_MAX",
         help_heading = "Limits",
-        default_value = humantime::format_duration(replica::EXACT_REPLAY_MAX).to_string(),
-        value_parser = period,
+        default_value = "auto",
+        value_parser = replay_limit,
         value_name = "TIME"
     )]
-    exact_replay_max: Duration,
+    exact_replay_max: ReplayLimit,
+}
+
+fn replay_limit(text: &str) -> Result<ReplayLimit, String> {
+    match text.trim().eq_ignore_ascii_case("auto") {
+        true => Ok(ReplayLimit::Auto),
+        false => period(text).map(ReplayLimit::Fixed),
+    }
 }
 
 const HISTORY: &[(&str, HistoryPolicy)] = &[

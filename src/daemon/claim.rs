@@ -66,6 +66,10 @@ impl Turn {
         self.check_endpoints(primary, standby, patience).await?;
         let mut shown = self.board.replica.clone();
         shown.metrics = Some(self.metrics.clone());
+        self.measure_outages(found.checkpoint());
+        if let Some(port) = self.config.standby.peer_port.clone() {
+            tokio::spawn(async move { port.probe(standby).await });
+        }
         let replica = Box::pin(found.take(shown, &self.stop)).await?;
         if self.config.replica.scope.is_shared() {
             self.observe_neighbours();

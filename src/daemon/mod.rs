@@ -16,6 +16,7 @@ mod claim;
 mod data_dir;
 mod ending;
 mod halt;
+mod outage;
 mod portless;
 mod process;
 mod promoted;

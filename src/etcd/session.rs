@@ -87,16 +87,20 @@ impl AuthSession {
         }
     }
 
-    /// Another user with the same password, over the same TLS.
+    /// Another user with the same password, over the same TLS. It logs in before its first request:
+    /// otherwise etcd would take it for the user of our certificate.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
         let credentials = self.credentials.clone().map(|ours| Credentials {
             name: name.to_owned(),
             ..ours
         });
-        Self::new(credentials)
+        let session = Self::new(credentials)
             .or_password(self.second_password.clone())
-            .over(self.tls.clone())
+            .over(self.tls.clone());
+        let is_other = self.credentials.as_ref().is_some_and(|it| it.name != name);
+        session.token.held().is_refused = is_other && self.certified().is_some();
+        session
     }
 
     #[must_use]
@@ -113,6 +117,15 @@ impl AuthSession {
     #[must_use]
     pub fn certified(&self) -> Option<String> {
         self.tls.as_ref().and_then(Tls::common_name)
+    }
+
+    /// The user that the cluster takes our requests for: a token comes before a certificate.
+    #[must_use]
+    pub fn user(&self) -> Option<String> {
+        match &self.credentials {
+            Some(credentials) if self.token.held().text.is_some() => Some(credentials.name.clone()),
+            Some(_) | None => self.certified(),
+        }
     }
 
     /// A connection to `endpoint`, made with the first request.

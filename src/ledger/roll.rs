@@ -20,6 +20,9 @@ const CHUNKS_PER_JOURNAL: usize = 8;
 /// A standby that takes no request of this size cannot be written at all.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 
+/// How many times their usual limit the journals may reach while a backlog is replayed.
+const DEFERRED_GROWTH: u64 = 4;
+
 /// How a ledger is divided.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
@@ -40,7 +43,7 @@ impl Default for Sizes {
             journals_min: 1 << 16,
             // Beside a full batch still below etcd's default limit of a request.
             chunk_bytes: 128 << 10,
-            journals_deleted: 2_000,
+            journals_deleted: 256,
         }
     }
 }
@@ -282,13 +285,21 @@ impl Ledger {
     /// True if the next batch is to begin a new base.
     #[must_use]
     pub fn is_overgrown(&self) -> bool {
+        self.exceeds(1)
+    }
+
+    /// True if the next steps may wait until a backlog is written.
+    #[must_use]
+    pub fn can_defer(&self) -> bool {
+        !self.exceeds(DEFERRED_GROWTH)
+    }
+
+    /// True if the journals are more than so many times those that are worth a new base.
+    fn exceeds(&self, times: u64) -> bool {
         let journals = self.place.next_journal - self.place.first_journal;
-        self.journal_bytes > self.base_bytes.max(self.sizes.journal_bytes_min)
-            || journals
-                > self
-                    .sizes
-                    .journals_min
-                    .max(self.base_bytes / BYTES_PER_JOURNAL)
+        let bytes_max = self.base_bytes.max(self.sizes.journal_bytes_min);
+        let journals_max = (self.base_bytes / BYTES_PER_JOURNAL).max(self.sizes.journals_min);
+        self.journal_bytes / times > bytes_max || journals / times > journals_max
     }
 
     fn discard_journals(&mut self, first: u64, end: u64) {

@@ -78,6 +78,15 @@ pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCal
     }
 }
 
+/// The same from a process that is no member. With `X-Server-From` the receiver would remember it.
+#[must_use]
+pub fn post_as_outsider(cluster: ClusterId, version: Version, body: Bytes) -> HttpCall {
+    let us = MemberId(0);
+    let mut call = post(Identity { cluster, us }, version, body);
+    call.headers.remove(SERVER_FROM);
+    call
+}
+
 /// `to` is set for stream dials only.
 #[must_use]
 pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId>) -> HeaderMap {

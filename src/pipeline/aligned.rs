@@ -16,11 +16,13 @@ pub enum Alignment {
     Owing,
     /// It lacks so many that they are not made for a key with a lease either.
     OwingMany,
+    /// Merged batches are too slow, so a key that is deleted and created again does not end one.
+    Late,
 }
 
 /// So many entries without a revision wait for the next one. A leader stops after 512 messages that
 /// are not acknowledged.
-pub const RIDING_MAX: usize = 256;
+pub(super) const RIDING_MAX: usize = 256;
 /// And so many bytes, as a leader may send them again and again.
 pub(super) const RIDING_BYTES_MAX: usize = 64 << 10;
 /// How long a change of users waits: a standby that is promoted needs it.

@@ -28,7 +28,7 @@ use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
 use resolve::{Change, PrimaryState};
 use scope::Scope;
 
-pub use aligned::{Alignment, RIDING_MAX};
+pub use aligned::Alignment;
 pub use error::PipelineError;
 pub use input::Feed;
 pub use releases::{Judge, ReleaseAnswer, Seen, Span, Started};
@@ -140,6 +140,12 @@ impl Pipeline {
         self.resolver.queue.len() + self.updates.len()
     }
 
+    /// Entries and updates that are in no batch that was yielded.
+    #[must_use]
+    pub fn unwritten(&self) -> usize {
+        self.queued() + self.open().len() + usize::from(self.held().is_some())
+    }
+
     /// Refuses the first entry that makes a revision after this one.
     pub fn set_until(&mut self, revision: Option<Revision>) {
         self.until = revision;
@@ -226,11 +232,13 @@ impl Pipeline {
     /// Fills the open batch until it is full, an entry has to wait, or none is left.
     fn fill(&mut self) -> Result<(), PipelineError> {
         let is_behind = self.queued() > CLOSE_BEHIND_ENTRIES;
-        let end = self.alignment.map(|alignment| match alignment {
-            Alignment::Next(next) => next,
-            Alignment::Owing | Alignment::OwingMany => Revision(i64::MAX),
-        });
-        let merges_leased = is_behind || self.alignment == Some(Alignment::OwingMany);
+        let (end, merges_leased) = match self.alignment {
+            None => (None, is_behind),
+            Some(Alignment::Next(next)) => (Some(next), is_behind),
+            Some(Alignment::Owing) => (Some(Revision(i64::MAX)), is_behind),
+            Some(Alignment::OwingMany) => (Some(Revision(i64::MAX)), true),
+            Some(Alignment::Late) => (None, true),
+        };
         self.planner.align(end, merges_leased);
         while let Some(update) = self.next_update()? {
             let (index, revision) = (update.position.index, update.position.revision);
@@ -239,6 +247,7 @@ impl Pipeline {
             }
             let history = match self.policy {
                 // No client gets to see the states between in merged revisions.
+                _ if self.alignment == Some(Alignment::Late) => HistoryMode::Last,
                 HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
                 HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
                 HistoryPolicy::Last => HistoryMode::Last,

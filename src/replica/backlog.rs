@@ -1,22 +1,26 @@
-//! Begins a merge when a backlog exceeds `--exact-replay-max`, or an operator's command waits for
-//! it, and tells the log. IO.
+//! Acts on a backlog: begins a merge when it exceeds `--exact-replay-max` or a command waits for
+//! it, and records it in the checkpoint for the report of a promotion. IO.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::merging::{FEW, Merging, Way};
+use super::merging::{self, Decision, Merging, ReplayLimit};
 use super::standby::{Leases, Standby};
-use super::{Replica, Signal};
+use super::{Replica, Signal, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
 
-/// The default of `--exact-replay-max`. A backlog is only in this process, and lost if it ends
-/// together with the primary.
-pub const EXACT_REPLAY_MAX: Duration = Duration::from_secs(30);
+/// The limit for a replay from files: their entries are not at risk, and no live traffic waits.
+pub const FILES_REPLAY_LIMIT: ReplayLimit = ReplayLimit::Fixed(Duration::from_secs(30));
 /// The limit while a command waits.
 pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
 /// How long a signal may hold up the stream.
 const SIGNAL_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a halt waits for the standby to record it.
+const RECORD_PATIENCE: Duration = Duration::from_secs(3);
+/// How often a replica with entries that it cannot apply checks whether a promotion has started.
+pub(super) const UNAPPLIED_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Merges with fewer exact revisions between them are one in the log.
 const EXACT_AGAIN: i64 = 100;
 
@@ -25,42 +29,91 @@ pub(super) struct Backlog {
     pub(super) merging: Merging,
     /// The log has the beginning of a merge, and not its end.
     is_reported: bool,
+    /// Replication has halted at an entry, and the checkpoint can still be written.
+    pub(super) is_halted: bool,
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Whether a backlog of so many entries or revisions is to be merged.
-    pub(super) async fn must_merge(&mut self, waiting: usize) -> bool {
-        let limit = self.options.exact_replay_max;
-        if limit.is_zero() {
-            return waiting > FEW;
+    /// How a backlog of so many received entries or revisions is to be written: exactly, merged, or
+    /// merged fully.
+    pub(super) async fn decide_merge(&mut self, received: usize) -> Decision {
+        let recorded = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
+        let backlog = merging::Backlog {
+            now: Instant::now().into_std(),
+            received,
+            known: received.max(recorded),
+            is_owing: self.is_owing(),
+            deadline: *self.shown.replay_deadline.borrow(),
+        };
+        let merging = &mut self.backlog.merging;
+        merging.note_chain_len_max(self.writer.standby().chain_len_max());
+        let (reason, limit) = match merging.decide(backlog, self.options.exact_replay_max) {
+            Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
+            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && self.is_hurried().await => (
+                "would keep a promotion or a stop waiting",
+                HURRIED_REPLAY_MAX,
+            ),
+            Decision::Takes(_) | Decision::Exact => return Decision::Exact,
+            merged @ (Decision::Merged | Decision::MergedFully) => return merged,
+        };
+        if !self.backlog.merging.is_recent() {
+            let waiting = backlog.known;
+            tracing::warn!(
+                waiting,
+                ?limit,
+                "merging the backlog: one revision at a time {reason}"
+            );
         }
-        // Entries that the primary cannot send yet wait, too.
-        let known = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
-        let waiting = if waiting > FEW {
-            waiting.max(known)
-        } else {
-            waiting
-        };
-        let (now, is_owing) = (Instant::now().into_std(), self.is_owing());
-        let reason = match self.backlog.merging.way(now, waiting, is_owing, limit) {
-            Way::Merged => return true,
-            Way::TooLong => "would take longer than --exact-replay-max",
-            Way::Takes(time) if time > HURRIED_REPLAY_MAX && self.is_hurried().await => {
-                "would keep a promotion or a stop waiting"
-            }
-            Way::Takes(_) | Way::Exact => return false,
-        };
-        tracing::warn!(
-            waiting,
-            ?limit,
-            "merging the backlog: one revision at a time {reason}"
-        );
         self.backlog.merging.begin();
-        true
+        Decision::Merged
+    }
+
+    /// While replication is halted at an entry, the primary moves on. Records how far, whenever a
+    /// promotion asks.
+    pub async fn answer_while_halted(&mut self) -> Infallible {
+        while self.backlog.is_halted {
+            tokio::time::sleep(UNAPPLIED_CHECK_EVERY).await;
+            let behind = self.checkpoint.distance_to(*self.shown.head.borrow());
+            if behind > self.checkpoint.backlog && self.is_hurried().await {
+                self.try_record_unapplied().await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// For a halted replica: the reason for the halt matters more than a failure to record it.
+    pub(super) async fn try_record_unapplied(&mut self) {
+        let error = match timeout(RECORD_PATIENCE, Box::pin(self.record_unapplied())).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        // The outcome of the write may be unknown, so no other one can follow.
+        self.backlog.is_halted = false;
+        tracing::warn!(
+            error,
+            "cannot record the unapplied entries in the checkpoint"
+        );
+    }
+
+    /// Writes the checkpoint only to record entries that cannot be applied, so that a promotion
+    /// reports their loss. That costs an aligned standby a revision.
+    pub(super) async fn record_unapplied(&mut self) -> Result<(), WriteError> {
+        let mut next = self.checkpoint.clone();
+        next.backlog = next.backlog.max(1);
+        self.note_backlog(&mut next);
+        if next.backlog == self.checkpoint.backlog {
+            return Ok(());
+        }
+        next.batch += 1;
+        next.aim_at(self.at + 1);
+        let written = self.writer.write(Vec::new(), next.encode()).await?;
+        self.advance(&self.batch(None), next, written.revision);
+        Ok(())
     }
 
     /// One look for a command's signal. If the standby is in trouble, the next write reports that.
-    async fn is_hurried(&mut self) -> bool {
+    pub(super) async fn is_hurried(&mut self) -> bool {
         if *self.shown.is_ending.borrow() {
             return true;
         }
@@ -76,10 +129,8 @@ impl<S> Replica<S> {
     /// Records how far the primary is known to be ahead of a checkpoint.
     pub(super) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
         let behind = checkpoint.distance_to(*self.shown.head.borrow());
-        let known = behind.max(self.pipeline.queued() as u64);
-        if known > FEW as u64 {
-            checkpoint.backlog = checkpoint.backlog.max(known);
-        }
+        let known = behind.max(self.pipeline.unwritten() as u64);
+        checkpoint.backlog = checkpoint.backlog.max(known);
     }
 
     /// Tells the log where a merge begins, and where it has ended.

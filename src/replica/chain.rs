@@ -1,91 +1,92 @@
 //! Writes several revisions to an aligned standby at once, each in a transaction of its own. IO.
 //!
-//! etcd does not keep the order of requests that are in flight together. So each request holds the
-//! whole chain, and does the revision that is next when its turn comes:
-//!
 //! ```text
 //! if the checkpoint is the one we know:   revision 11, checkpoint 11
-//! else if it is checkpoint 11:            revision 12, checkpoint 12
-//! else if it is checkpoint 12:            revision 13, checkpoint 13
+//! if it is checkpoint 11:                 revision 12, checkpoint 12
+//! if it is checkpoint 12:                 revision 13, checkpoint 13
 //! ```
 //!
-//! Three copies of that make three revisions, and further copies do nothing. Links compare the
-//! checkpoint's value, which names the process and the batch. Its mod revision would not do: a
-//! write of another process could give it the number that a link waits for.
+//! Links compare the checkpoint's value, which names the process and the batch. Its mod revision
+//! would not do: a write of another process could give it the number that a link waits for.
 
-use super::standby::{Failure, Leases, Link, Standby, request};
+use super::standby::{Failure, GROUP_BYTES_MAX, Leases, Standby};
 use super::{Replica, WriteError, Written};
-use crate::pipeline::plan::{Batch, Nested, Write};
-use crate::pipeline::resolve::Value;
+use crate::pipeline::plan::Batch;
 
-/// Revisions in a chain. The standby's work grows with the square of it.
-pub(super) const LINKS_MAX: usize = 8;
-/// Bytes of a chain. Each copy is an entry of the standby's log, of which a member up to 3.5 keeps
-/// 100,000 in memory.
-pub(super) const BYTES_MAX: usize = 12 << 10;
+/// Links of the longest chain that carry a step of the ledger's folding. Steps are small and
+/// spread out, as each delays the revisions behind it. Together they delete twice as many
+/// journals as the links add.
+const STEPS_PER_CHAIN: usize = 8;
+
+/// Batches of consecutive revisions that are collected for one chain.
+#[derive(Debug, Default)]
+pub(super) struct Chain {
+    pub(super) batches: Vec<Batch>,
+    bytes: usize,
+}
+
+impl Chain {
+    pub(super) fn push(&mut self, batch: Batch) {
+        self.bytes += batch.size().bytes;
+        self.batches.push(batch);
+    }
+
+    pub(super) fn is_full(&self, standby: &impl Standby) -> bool {
+        self.batches.len() >= standby.chain_len_max() || self.bytes >= GROUP_BYTES_MAX
+    }
+}
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Writes as many batches as make a chain, the last one first, and removes them. None if the
-    /// next batch has to go alone.
+    /// Writes as many batches as make a chain, starting with the last element, and removes them.
+    /// None if the next batch has to go alone.
     pub(super) async fn commit_chain(
         &mut self,
         batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {
-        let folds = self.is_streaming() && (self.ledger.has_step() || self.ledger.is_overgrown());
-        if batches.len() < 2 || self.owed() != Some(0) || folds {
+        let len_max = self.writer.standby().chain_len_max();
+        if batches.len().min(len_max) < 2 || self.owed() != Some(0) {
             return Ok(None);
         }
+        // A long chain means that the standby is behind, and folding would slow it further.
+        let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
+        let folds = self.is_streaming() && !is_deferred;
+        let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
         let (mut ledger, mut at) = (self.ledger.clone(), self.at);
-        let (mut links, mut checkpoints) = (Vec::new(), Vec::new());
-        let (mut ops, mut bytes) = (0, 0);
-        for batch in batches.iter().rev().take(LINKS_MAX) {
-            let before = checkpoints.last().unwrap_or(&self.checkpoint);
+        let (mut links, mut prepared) = (Vec::new(), Vec::new());
+        for batch in batches.iter().rev().take(len_max) {
+            let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
+            let takes_step = folds && at % step_every == 0;
             // A batch that is too large is dealt with when it goes alone.
-            let Ok((link, record, checkpoint)) = self.prepare(batch, (before, &ledger, at), false)
+            let next = self.prepare(batch, (before, &ledger, at), takes_step).ok();
+            let Some((link, record, checkpoint)) = next.filter(|it| it.2.revision.0 == at + 1)
             else {
                 break;
             };
-            // The lists of all levels count together against `--max-txn-ops`.
-            ops += link.writes.len() + 1;
-            bytes += request::link_bytes(&link);
-            let fits = ops <= self.txn_ops_max && bytes <= self.chain_bytes_max;
-            if !fits || !is_plain(&link) || checkpoint.revision.0 != at + 1 {
-                break;
-            }
             at += 1;
-            ledger.recorded(record);
+            ledger.recorded(record.clone());
             links.push(link);
-            checkpoints.push(checkpoint);
+            prepared.push((record, checkpoint));
         }
         if links.len() < 2 {
             return Ok(None);
         }
         let first = links.remove(0);
-        let written = match self.writer.write_chain(first, links).await {
+        let (written, count) = match self.writer.write_chain(first, links).await {
             Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_))) => {
-                self.chain_bytes_max /= 2;
                 return Ok(None);
             }
             written => written?,
         };
-        self.ledger = ledger;
-        let done = batches.split_off(batches.len() - checkpoints.len());
+        prepared.truncate(count);
         // Revisions of other writers count as if they had come first: no link was later than that.
-        let foreign = written.revision - at;
-        for (batch, checkpoint) in done.iter().rev().zip(checkpoints) {
+        let planned = prepared.last().map_or(at, |(_, last)| last.revision.0);
+        let foreign = written.revision - planned;
+        let done = batches.split_off(batches.len() - count);
+        for (batch, (record, checkpoint)) in done.iter().rev().zip(prepared) {
             let at = checkpoint.revision.0 + foreign;
+            self.ledger.recorded(record);
             self.advance(batch, checkpoint, at);
         }
         Ok(Some(written))
     }
-}
-
-/// True if the standby cannot refuse this link after it has taken the one before: it does refuse
-/// to keep the value of a key that is gone.
-fn is_plain(link: &Link) -> bool {
-    link.writes.iter().all(|write| match write {
-        Nested::Op(Write::Put(put)) => put.value != Value::Kept,
-        Nested::Op(Write::Delete(_)) => true,
-        Nested::Txn(_) => false,
-    })
 }

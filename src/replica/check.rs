@@ -23,7 +23,10 @@ use crate::pipeline::scope::Mode;
 
 /// Time between two pages: so the standby reads some 10 MB a second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
-/// The same while `check --repair` waits for it.
+/// Writes wait while a page is read, so slow pages get only one part in so many of the time.
+const TIME_SHARE: u32 = 10;
+const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
+/// The time between two pages while `check --repair` waits for it.
 const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
 /// After the start, and after something was mended.
 const SOON: Duration = Duration::from_secs(60);
@@ -143,6 +146,10 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(differences) = stop.run_until_cancelled(self.next_page()).await else {
             return Ok(());
         };
+        if self.checks.asked.is_none() {
+            let rested = now + (now.elapsed() * TIME_SHARE).min(PAGE_EVERY_MAX);
+            self.checks.next = self.checks.next.max(rested);
+        }
         self.mend(differences?, primary).await?;
         if self.checks.rest.is_empty() {
             self.finish_check().await?;

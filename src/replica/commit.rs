@@ -98,7 +98,7 @@ impl<S: Standby + Leases> Replica<S> {
                 Err(failure) => return Ok(Err(failure)),
             };
             match self.writer.write_chain(link, Vec::new()).await {
-                Ok(written) => {
+                Ok((written, _)) => {
                     self.ledger.recorded(record);
                     self.advance(batch, next, written.revision);
                     return match chunk_refused {

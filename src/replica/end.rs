@@ -45,6 +45,21 @@ impl End {
         };
         Some(Halt::new(exit, self))
     }
+
+    /// True if replication halts at an entry of the primary that the standby is missing.
+    pub(super) fn is_unapplied_entry(&self) -> bool {
+        use pipeline::PipelineError::{Beyond, Gap};
+        match self {
+            // The first is not wanted, and the source repairs the second.
+            Self::Pipeline(Beyond { .. } | Gap { .. }) => false,
+            Self::Pipeline(_) | Self::TooLarge { .. } => true,
+            Self::Stopped
+            | Self::StoppedInFlight
+            | Self::Closed
+            | Self::Version(_)
+            | Self::Write(_) => false,
+        }
+    }
 }
 
 impl From<WriteError> for End {

@@ -16,7 +16,9 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::chain::LINKS_MAX;
+use super::backlog::UNAPPLIED_CHECK_EVERY;
+use super::chain::Chain;
+use super::merging::Decision;
 use super::proof::RevisionHistory;
 use super::standby::{Auth, Leases, Standby};
 use super::view::BatchView;
@@ -88,6 +90,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let mut due = Due::after_write();
         loop {
             if let Err(end) = self.turn(&mut input, &mut due, stop).await {
+                self.backlog.is_halted = end.is_unapplied_entry();
+                if self.backlog.is_halted {
+                    Box::pin(self.try_record_unapplied()).await;
+                }
                 return end;
             }
         }
@@ -222,6 +228,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.doubts.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
+            // Entries are blocked, as by a member of unknown version. A promotion must know.
+            () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.pipeline.queued() > 0 => {
+                if self.is_hurried().await {
+                    tokio::select! {
+                        recorded = Box::pin(self.record_unapplied()) => recorded?,
+                        () = out_of_patience(stop) => return Err(End::StoppedInFlight),
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -263,11 +278,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn next_alignment(&mut self) -> Option<Alignment> {
         let alignment = self.alignment()?;
         // Asked also while revisions are owed, to notice the end of the backlog.
-        let merges = self.must_merge(self.pipeline.queued()).await;
-        Some(match alignment {
-            Alignment::Next(_) if merges => Alignment::Owing,
-            Alignment::Next(_) | Alignment::Owing | Alignment::OwingMany => alignment,
-        })
+        Some(
+            match (self.decide_merge(self.pipeline.queued()).await, alignment) {
+                (Decision::MergedFully, _) => Alignment::Late,
+                (Decision::Merged, Alignment::Next(_)) => Alignment::Owing,
+                _ => alignment,
+            },
+        )
     }
 
     /// Writes a batch. If it is the standby's next revision, the waiting ones go with it.
@@ -280,19 +297,32 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if batch.change().has_users() {
             self.bring_auth(stop).await?;
         }
-        let made = batch.revision();
-        let Some(made) = made.filter(|made| alignment == Some(Alignment::Next(*made))) else {
-            return self.write(vec![batch], stop).await;
-        };
-        let started = Instant::now();
-        let later = (made.0 + 1..).take(LINKS_MAX - 1).map(Revision);
-        let mut batches = vec![batch];
-        batches.extend(later.map_while(|revision| self.pipeline.poll_revision(revision)));
-        let entries = batches.iter().map(|batch| batch.updates().len()).sum();
-        self.write(batches, stop).await?;
-        self.backlog
-            .merging
-            .note(entries, started.elapsed(), self.pipeline.queued());
+        let (started, made) = (Instant::now(), batch.revision());
+        let exact = made.filter(|made| alignment == Some(Alignment::Next(*made)));
+        let mut chain = Chain::default();
+        chain.push(batch);
+        for revision in exact.into_iter().flat_map(|made| made.0 + 1..) {
+            if chain.is_full(self.writer.standby()) {
+                break;
+            }
+            match self.pipeline.poll_revision(Revision(revision)) {
+                Some(batch) => chain.push(batch),
+                None => break,
+            }
+        }
+        let entries = chain.batches.iter().map(|it| it.updates().len()).sum();
+        self.write(chain.batches, stop).await?;
+        // A write that took all there was is not as large as it could be, and so seems slow.
+        if self.pipeline.queued() > 0 {
+            let (now, took) = (Instant::now().into_std(), started.elapsed());
+            match alignment {
+                Some(Alignment::Next(_)) => self.backlog.merging.note_exact(now, entries, took),
+                Some(Alignment::Owing | Alignment::OwingMany) => {
+                    self.backlog.merging.note_merged(now, entries, took);
+                }
+                Some(Alignment::Late) | None => {}
+            }
+        }
         Ok(())
     }
 

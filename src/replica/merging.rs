@@ -1,57 +1,100 @@
-//! Whether an aligned standby gets its backlog one revision at a time, or merged. Pure.
+//! Decides whether an aligned standby gets its backlog one revision at a time, or merged. Pure.
 //!
-//! Merging is many times as fast, and gives the standby another history. It begins only if the
-//! exact way takes too long. It resumes at once while the same burst lasts: a promotion compacts
-//! exact revisions between two merges, too, so they are not worth their lag.
+//! Merging is many times as fast, and gives the standby another history. A backlog exists only in
+//! the primary, so by default data comes first: see [`ReplayLimit`]. Soon after a merge the next
+//! one starts earlier. A promotion compacts the exact revisions between two merges, too, so they
+//! are not worth their lag.
 
 use std::time::{Duration, Instant};
 
 use super::pace::Pace;
 
-/// So few entries are never merged.
-pub(super) const FEW: usize = 500;
-/// Between two estimates.
-const ESTIMATE_EVERY: Duration = Duration::from_millis(200);
-/// A backlog that is too long at this age came at once, as after an absence. One that grows slowly
-/// gets half the limit first: the standby may be slow for just a few seconds.
+/// The value of `--exact-replay-max`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplayLimit {
+    /// One second, or until the deadline that an outage has earned.
+    Auto,
+    Fixed(Duration),
+}
+
+/// The lag that exact replay may add to live traffic by default.
+const LIVE_LAG_MAX: Duration = Duration::from_secs(1);
+/// The same within [`RECENTLY`] of a merge.
+const LAG_AFTER_MERGE_MAX: Duration = Duration::from_millis(250);
+const RECENTLY: Duration = Duration::from_secs(3);
+
+/// Under a fixed limit, so few entries are never merged.
+const FEW: usize = 500;
+/// Time between two estimates.
+const ESTIMATE_EVERY: Duration = Duration::from_millis(100);
+/// A backlog that exceeds a fixed limit at this age came at once, as after an outage. One that
+/// grows slowly gets half the limit first: the standby may be slow for just a few seconds.
 const AT_ONCE: Duration = Duration::from_secs(2);
-/// A backlog so soon after a merge and its padding is of the same burst.
+/// Under a fixed limit, a backlog so soon after a merge and its padding is of the same burst.
 const SAME_BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Merging {
-    pace: Pace,
+    exact: Pace,
+    /// The longest chain when `exact` was measured.
+    chain_len_max: usize,
+    /// Of merged batches that keep the create revisions of keys apart.
+    merged: Pace,
     stage: Stage,
+    estimated: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 enum Stage {
     #[default]
     Following,
-    Behind {
-        since: Instant,
-        estimated: Instant,
-    },
+    Behind(Instant),
     Merging,
-    /// Few entries wait again. Revisions were owed until then.
+    /// Revisions were merged, or padding was owed, until then.
     Merged(Instant),
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Way {
+/// The state of replication before a write.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Backlog {
+    pub(super) now: Instant,
+    /// Entries or revisions that are received and not written.
+    pub(super) received: usize,
+    /// The same with those that the primary could not send yet, as far as they are known.
+    pub(super) known: usize,
+    /// The standby lacks padding, so batches are merged anyway.
+    pub(super) is_owing: bool,
+    /// Until when an outage allows exact replay.
+    pub(super) deadline: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
     Exact,
-    Merged,
-    /// The exact way exceeds the limit. The caller [begins](Merging::begin) a merge.
-    TooLong,
-    /// The exact way takes so long, which may be too long for a command that waits.
+    /// Exact replay takes so long, which may be too long for a command that waits.
     Takes(Duration),
+    /// Exact replay would exceed this limit. The caller [begins](Merging::begin) a merge.
+    TooLong(Duration),
+    Merged,
+    /// Even merged batches are too slow, as keys that are created end them. Merge those, too.
+    MergedFully,
 }
 
 impl Merging {
-    /// Entries were written one revision at a time, while so many more were waiting.
-    pub(super) fn note(&mut self, entries: usize, took: Duration, waiting: usize) {
-        if waiting > FEW {
-            self.pace.note(entries, took);
+    /// Entries were written one revision at a time, while more were waiting.
+    pub(super) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
+        self.exact.note(now, entries, took);
+    }
+
+    /// The same for a merged batch, unless it was [merged fully](Decision::MergedFully).
+    pub(super) fn note_merged(&mut self, now: Instant, entries: usize, took: Duration) {
+        self.merged.note(now, entries, took);
+    }
+
+    /// Ordered writes and the client API differ too much in speed to share measurements.
+    pub(super) fn note_chain_len_max(&mut self, len: usize) {
+        if std::mem::replace(&mut self.chain_len_max, len) != len {
+            self.exact = Pace::default();
         }
     }
 
@@ -59,117 +102,202 @@ impl Merging {
         self.stage = Stage::Merging;
     }
 
-    /// The next backlog is judged afresh.
+    /// The next backlog is judged on its own.
     pub(super) fn end(&mut self) {
         *self = Self::default();
     }
 
-    /// For so many entries or revisions that are received and not written.
-    pub(super) fn way(
-        &mut self,
-        now: Instant,
-        waiting: usize,
-        is_owing: bool,
-        limit: Duration,
-    ) -> Way {
-        match (self.stage, waiting > FEW) {
-            (Stage::Merging, true) => return Way::Merged,
+    pub(super) fn is_recent(&self) -> bool {
+        matches!(self.stage, Stage::Merging | Stage::Merged(_))
+    }
+
+    pub(super) fn decide(&mut self, backlog: Backlog, limit: ReplayLimit) -> Decision {
+        match limit {
+            ReplayLimit::Auto => self.by_default(backlog),
+            ReplayLimit::Fixed(Duration::ZERO) if backlog.received > FEW => Decision::Merged,
+            ReplayLimit::Fixed(Duration::ZERO) => Decision::Exact,
+            ReplayLimit::Fixed(limit) => self.within(backlog, limit),
+        }
+    }
+
+    fn by_default(&mut self, backlog: Backlog) -> Decision {
+        let Backlog { now, received, .. } = backlog;
+        let earned = backlog.deadline.map(|it| it.saturating_duration_since(now));
+        let limit = earned.unwrap_or_default().max(LIVE_LAG_MAX);
+        if backlog.is_owing {
+            self.stage = Stage::Merged(now);
+        }
+        // A merged batch may be a single revision, which leaves no padding owed.
+        let is_unfinished = matches!(self.stage, Stage::Merging)
+            && self.exact.time_for(now, received) > Some(LAG_AFTER_MERGE_MAX);
+        if backlog.is_owing || is_unfinished {
+            return match self.merged.time_for(now, received) {
+                Some(time) if time > limit => Decision::MergedFully,
+                Some(_) | None => Decision::Merged,
+            };
+        }
+        let limit = match self.stage {
+            Stage::Merging => {
+                self.stage = Stage::Merged(now);
+                LAG_AFTER_MERGE_MAX
+            }
+            Stage::Merged(then) if now - then < RECENTLY => LAG_AFTER_MERGE_MAX,
+            Stage::Merged(_) | Stage::Following | Stage::Behind(_) => {
+                self.stage = Stage::Following;
+                limit
+            }
+        };
+        // A single entry has nothing to be merged with.
+        match self.estimate(backlog).filter(|_| received > 1) {
+            Some(time) if time > limit => Decision::TooLong(limit),
+            Some(time) => Decision::Takes(time),
+            None => Decision::Exact,
+        }
+    }
+
+    fn within(&mut self, backlog: Backlog, limit: Duration) -> Decision {
+        let Backlog { now, is_owing, .. } = backlog;
+        match (self.stage, backlog.received > FEW) {
+            (Stage::Merging, true) => return Decision::Merged,
             (Stage::Merging, false) => self.stage = Stage::Merged(now),
             (Stage::Merged(then), true) if is_owing || now - then < SAME_BURST => {
                 self.begin();
-                return Way::Merged;
+                return Decision::Merged;
             }
             (Stage::Merged(_), false) if is_owing => self.stage = Stage::Merged(now),
             (Stage::Merged(then), false) if now - then < SAME_BURST => {}
             (Stage::Merged(_), _) | (_, false) => self.end(),
-            (Stage::Following, true) => {
-                self.stage = Stage::Behind {
-                    since: now,
-                    estimated: now,
-                }
-            }
-            (Stage::Behind { estimated, .. }, true) if now - estimated < ESTIMATE_EVERY => {}
-            (Stage::Behind { since, .. }, true) => {
-                self.stage = Stage::Behind {
-                    since,
-                    estimated: now,
+            (Stage::Following, true) => self.stage = Stage::Behind(now),
+            (Stage::Behind(since), true) => {
+                let is_patient = (AT_ONCE..limit / 2).contains(&(now - since));
+                return match self.estimate(backlog) {
+                    Some(time) if time > limit && !is_patient => Decision::TooLong(limit),
+                    Some(time) => Decision::Takes(time),
+                    None => Decision::Exact,
                 };
-                return self.estimate(waiting, now - since, limit);
             }
         }
-        Way::Exact
+        Decision::Exact
     }
 
-    fn estimate(&self, waiting: usize, age: Duration, limit: Duration) -> Way {
-        match self.pace.time_for(waiting) {
-            Some(time) if time > limit && !(AT_ONCE..limit / 2).contains(&age) => Way::TooLong,
-            Some(time) => Way::Takes(time),
-            None => Way::Exact,
+    /// How long exact replay would take; none if that is unknown, or was estimated just now.
+    fn estimate(&mut self, Backlog { now, known, .. }: Backlog) -> Option<Duration> {
+        if self.estimated.is_some_and(|at| now - at < ESTIMATE_EVERY) {
+            return None;
         }
+        self.estimated = Some(now);
+        self.exact.time_for(now, known)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Way::{Exact, Merged, Takes, TooLong};
+    use super::Decision::{Exact, Merged, MergedFully, Takes, TooLong};
     use super::*;
 
-    /// Milliseconds, entries waiting, whether revisions are owed, and the way expected.
-    type Step = (u64, usize, bool, Way);
+    /// Milliseconds, entries waiting, whether padding is owed, and the expected decision.
+    type Step = (u64, usize, bool, Decision);
 
-    const ABSENCE: [Step; 2] = [(0, 50_000, false, Exact), (200, 50_000, false, TooLong)];
+    const LIMIT: Duration = Duration::from_secs(30);
+    const FIXED: ReplayLimit = ReplayLimit::Fixed(LIMIT);
+    const ABSENCE: [Step; 2] = [
+        (0, 50_000, false, Exact),
+        (200, 50_000, false, TooLong(LIMIT)),
+    ];
 
-    /// With a limit of 30 s, on a standby that has taken 1,000 revisions a second.
-    fn play(steps: impl IntoIterator<Item = Step>) {
+    const fn millis(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// On a standby that writes 1,000 entries a second exactly, and 5,000 merged. An outage allows
+    /// exact replay for the first `earned` milliseconds.
+    fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
         let (mut merging, zero) = (Merging::default(), Instant::now());
-        (0..100).for_each(|_| merging.note(8, Duration::from_millis(8), 50_000));
-        for (millis, waiting, is_owing, expected) in steps {
-            let now = zero + Duration::from_millis(millis);
-            let way = merging.way(now, waiting, is_owing, Duration::from_secs(30));
-            assert_eq!(way, expected, "at {millis} ms");
-            if way == TooLong {
+        let mut is_measured = true;
+        for (at, waiting, is_owing, expected) in steps {
+            let now = zero + millis(at);
+            for _ in (0..100).filter(|_| is_measured) {
+                merging.note_exact(now, 8, millis(8));
+                merging.note_merged(now, 40, millis(8));
+            }
+            let backlog = Backlog {
+                now,
+                received: waiting,
+                known: waiting,
+                is_owing,
+                deadline: Some(zero + millis(earned)),
+            };
+            let decision = merging.decide(backlog, limit);
+            assert_eq!(decision, expected, "at {at} ms");
+            if let TooLong(_) = decision {
                 merging.begin();
+                is_measured = limit == ReplayLimit::Auto;
             }
         }
     }
 
     #[test]
-    fn a_backlog_that_grows_gets_half_the_limit() {
-        play([
+    fn by_default_live_traffic_waits_a_second_at_most() {
+        let steps = [
+            (0, 1_000, false, Takes(LIVE_LAG_MAX)),
+            (100, 1_001, false, TooLong(LIVE_LAG_MAX)),
+            (200, 300, true, Merged),
+            (300, 250, false, Takes(LAG_AFTER_MERGE_MAX)),
+            (400, 251, false, TooLong(LAG_AFTER_MERGE_MAX)),
+            (500, 9, true, Merged),
+            (3_500, 1_000, false, Takes(LIVE_LAG_MAX)),
+        ];
+        play(ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn by_default_an_outage_allows_exact_replay_until_its_deadline() {
+        let steps = [
+            (0, 12_000, false, Takes(millis(12_000))),
+            (6_000, 6_000, false, Takes(millis(6_000))),
+            (7_000, 5_001, false, TooLong(millis(5_000))),
+        ];
+        play(ReplayLimit::Auto, 12_000, steps);
+    }
+
+    #[test]
+    fn by_default_create_revisions_are_given_up_if_merging_is_too_slow() {
+        let steps = [(0, 5_000, true, Merged), (1, 5_001, true, MergedFully)];
+        play(ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn a_backlog_that_grows_gets_half_a_fixed_limit() {
+        let steps = [
             (0, 600, false, Exact),
             (14_000, 40_000, false, Takes(Duration::from_secs(40))),
-            (15_000, 30_000, false, Takes(Duration::from_secs(30))),
-            (16_000, 30_001, false, TooLong),
-        ]);
+            (15_000, 30_000, false, Takes(LIMIT)),
+            (16_000, 30_001, false, TooLong(LIMIT)),
+        ];
+        play(FIXED, 0, steps);
     }
 
     #[test]
     fn a_merge_lasts_until_its_backlog_is_written() {
-        play(
-            ABSENCE
-                .into_iter()
-                .chain([(9_000, FEW + 1, false, Merged), (9_001, FEW, true, Exact)]),
-        );
+        let steps = [(9_000, FEW + 1, false, Merged), (9_001, FEW, true, Exact)];
+        play(FIXED, 0, ABSENCE.into_iter().chain(steps));
     }
 
     #[test]
     fn a_merge_resumes_in_the_same_burst() {
-        play(ABSENCE.into_iter().chain([
+        let steps = [
             (300, 0, true, Exact),
             (9_000, 0, true, Exact),
             (9_100, 9, false, Exact),
             (9_300, 600, false, Merged),
-        ]));
+        ];
+        play(FIXED, 0, ABSENCE.into_iter().chain(steps));
     }
 
     #[test]
-    fn a_later_backlog_is_timed_afresh() {
-        let later = [1_400, 1_500, 1_900].map(|millis| (millis, 50_000, false, Exact));
-        play(
-            ABSENCE
-                .into_iter()
-                .chain([(300, 0, true, Exact)])
-                .chain(later),
-        );
+    fn a_later_backlog_is_measured_again() {
+        let later = [1_400, 1_500, 1_900].map(|at| (at, 50_000, false, Exact));
+        let steps = ABSENCE.into_iter().chain([(300, 0, true, Exact)]);
+        play(FIXED, 0, steps.chain(later));
     }
 }

@@ -73,7 +73,7 @@ use standby::Standby;
 pub use ahead::{leases_of, shortfall};
 pub use align::Revisions;
 pub use auth::{AuthView, Reconciler};
-pub use backlog::{EXACT_REPLAY_MAX, HURRIED_REPLAY_MAX};
+pub use backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
 pub use check::Checked;
 pub use claim::{
     Claim, Claimable, Contact, ContactError, Wanted, check_no_overlap, check_not_promoted,
@@ -84,6 +84,7 @@ pub(crate) use commit::unix_now;
 pub use end::End;
 pub use follow::Input;
 pub use kept::Kept;
+pub use merging::ReplayLimit;
 pub use metrics::Metrics;
 pub use promotion::{
     Attached, Promoting, RAISED_MAX, is_replaceable, promoted_user, take_user_back,
@@ -106,7 +107,7 @@ pub struct ReplicaOptions {
     pub compaction: CompactionPolicy,
     pub revisions: Revisions,
     /// An aligned standby gets a backlog merged that would take longer one revision at a time.
-    pub exact_replay_max: Duration,
+    pub exact_replay_max: ReplayLimit,
     /// How often the standby's keys are compared with the ledger, if ever.
     pub check_every: Option<Duration>,
     /// Whether a snapshot is waited for after `resync`. A promotion takes the standby
@@ -132,8 +133,6 @@ pub struct Replica<S> {
     strayed: usize,
     backlog: backlog::Backlog,
     padding: padding::Padding,
-    /// Lowered if the standby refuses a chain.
-    chain_bytes_max: usize,
     ledger: Ledger,
     /// Holds the primary state, which is ahead of the checkpoint by the updates not yet written.
     pipeline: Pipeline,

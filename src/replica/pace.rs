@@ -1,37 +1,71 @@
-//! How long a backlog would take, one revision at a time. Pure.
+//! Estimates how long a backlog takes to write, from the duration of recent writes. Pure.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Writes that are timed before there is an estimate, and the latest ones that count.
-const SAMPLES_MIN: usize = 32;
+/// An estimate needs this many writes, or [`SAMPLES_MIN`] that together took [`SPAN_ENOUGH`].
+const SAMPLES_ENOUGH: usize = 32;
+const SPAN_ENOUGH: Duration = Duration::from_millis(200);
+/// With three, the median is not an outlier.
+const SAMPLES_MIN: usize = 3;
+/// Only the latest writes count: at most so many, and beyond [`SAMPLES_KEPT`] only recent ones.
 const SAMPLES_MAX: usize = 256;
-/// No write counts as more than so many times the median.
+const SAMPLES_KEPT: usize = 8;
+const WINDOW: Duration = Duration::from_secs(2);
+/// Without a new write for so long, the standby's speed is measured again.
+const VALID_FOR: Duration = Duration::from_secs(10);
+/// No write counts as more than this multiple of the median.
 const OUTLIER: u32 = 8;
 
-/// The time for one entry, in each of the latest writes.
 #[derive(Debug, Default)]
-pub(super) struct Pace(VecDeque<Duration>);
+pub(super) struct Pace(VecDeque<Sample>);
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    ended: Instant,
+    took: Duration,
+    per_entry: Duration,
+}
 
 impl Pace {
-    /// So many entries were written together.
-    pub(super) fn note(&mut self, entries: usize, took: Duration) {
-        if self.0.len() == SAMPLES_MAX {
+    /// A write of so many entries has just ended.
+    pub(super) fn note(&mut self, now: Instant, entries: usize, took: Duration) {
+        let began = now.checked_sub(took).unwrap_or(now);
+        if self.is_outdated(began) {
+            self.0.clear();
+        }
+        while let Some(first) = self.0.front()
+            && (self.0.len() >= SAMPLES_MAX
+                || self.0.len() >= SAMPLES_KEPT && now - first.ended > WINDOW)
+        {
             self.0.pop_front();
         }
-        self.0.extend(took.checked_div(clamped(entries)));
+        let per_entry = took.checked_div(clamped(entries));
+        self.0.extend(per_entry.map(|per_entry| Sample {
+            ended: now,
+            took,
+            per_entry,
+        }));
     }
 
-    /// By the mean without outliers: a standby that was away for a minute is no slower for that.
-    pub(super) fn time_for(&self, entries: usize) -> Option<Duration> {
-        if self.0.len() < SAMPLES_MIN {
+    /// By the mean without outliers: one write that waited out an outage says nothing about speed.
+    pub(super) fn time_for(&self, now: Instant, entries: usize) -> Option<Duration> {
+        let span = || self.0.iter().map(|sample| sample.took).sum::<Duration>();
+        let count = self.0.len();
+        let is_enough = count >= SAMPLES_ENOUGH || count >= SAMPLES_MIN && span() >= SPAN_ENOUGH;
+        if !is_enough || self.is_outdated(now) {
             return None;
         }
-        let mut times = Vec::from(self.0.clone());
-        let (_, median, _) = times.select_nth_unstable(self.0.len() / 2);
+        let mut times: Vec<_> = self.0.iter().map(|sample| sample.per_entry).collect();
+        let (_, median, _) = times.select_nth_unstable(count / 2);
         let longest = median.saturating_mul(OUTLIER);
         let sum: Duration = times.iter().map(|time| longest.min(*time)).sum();
-        Some((sum / clamped(times.len())).saturating_mul(clamped(entries)))
+        Some((sum / clamped(count)).saturating_mul(clamped(entries)))
+    }
+
+    fn is_outdated(&self, now: Instant) -> bool {
+        let last = self.0.back();
+        last.is_some_and(|last| now.saturating_duration_since(last.ended) > VALID_FOR)
     }
 }
 
@@ -43,14 +77,34 @@ fn clamped(count: usize) -> u32 {
 mod tests {
     use super::*;
 
+    /// Notes writes of 8 entries, one after the other.
+    fn write(pace: &mut Pace, now: &mut Instant, writes: usize, millis: u64) {
+        for _ in 0..writes {
+            *now += Duration::from_millis(millis);
+            pace.note(*now, 8, Duration::from_millis(millis));
+        }
+    }
+
     #[test]
     fn a_pause_counts_little_and_a_slower_standby_fully() {
-        let mut pace = Pace::default();
-        pace.note(1, Duration::from_secs(60));
-        assert_eq!(pace.time_for(10_000), None);
-        for (millis, writes, seconds) in [(4, 34, 6), (40, SAMPLES_MAX, 50)] {
-            (0..writes).for_each(|_| pace.note(8, Duration::from_millis(millis)));
-            assert_eq!(pace.time_for(10_000), Some(Duration::from_secs(seconds)));
+        let (mut pace, mut now) = (Pace::default(), Instant::now());
+        write(&mut pace, &mut now, 1, 60_000);
+        assert_eq!(pace.time_for(now, 10_000), None);
+        for (millis, writes, seconds) in [(4, 34, 6), (40, 52, 50)] {
+            write(&mut pace, &mut now, writes, millis);
+            let expected = Duration::from_secs(seconds);
+            assert_eq!(pace.time_for(now, 10_000), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_slow_standby_is_measured_by_few_writes_and_not_for_ever() {
+        let (mut pace, mut now) = (Pace::default(), Instant::now());
+        write(&mut pace, &mut now, 3, 80);
+        assert_eq!(pace.time_for(now, 100), Some(Duration::from_secs(1)));
+        now += 2 * VALID_FOR;
+        assert_eq!(pace.time_for(now, 100), None);
+        write(&mut pace, &mut now, SAMPLES_ENOUGH, 1);
+        assert_eq!(pace.time_for(now, 8_000), Some(Duration::from_secs(1)));
     }
 }

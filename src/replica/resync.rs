@@ -117,7 +117,9 @@ async fn change<S: Standby>(
         };
         match standby.write(&transaction).await? {
             TxnAnswer::Applied(_) => return Ok(found),
-            TxnAnswer::GuardFailed => tokio::time::sleep(backoff.next_wait()).await,
+            TxnAnswer::GuardFailed | TxnAnswer::Partial { .. } | TxnAnswer::Unconfirmed => {
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
         }
     }
     Err(ResyncError::Busy(ATTEMPTS_MAX))

@@ -1,7 +1,7 @@
 //! The status that a replica publishes.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
@@ -32,6 +32,8 @@ pub struct Shown {
     pub is_busy: watch::Sender<bool>,
     /// The primary's revision, as its client port last named it.
     pub head: watch::Sender<Revision>,
+    /// Until when the backlog of an outage may be replayed exactly by default.
+    pub replay_deadline: watch::Sender<Option<Instant>>,
     /// The process is about to end, and has the only copy of its backlog.
     pub is_ending: watch::Sender<bool>,
     /// Why the standby does not take a write, if it does not.
@@ -51,6 +53,7 @@ impl Shown {
         self.install.send_replace(None);
         self.is_busy.send_replace(false);
         self.head.send_replace(Revision(0));
+        self.replay_deadline.send_replace(None);
         self.trouble.send_replace(None);
         self.auth.send_replace(None);
         self.neighbours.counted.send_replace(None);

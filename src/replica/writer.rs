@@ -88,6 +88,13 @@ impl Written {
     }
 }
 
+/// The first `count` transactions of a chain are applied, the last of them in this revision.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    count: usize,
+    revision: i64,
+}
+
 /// The only writer of a stream.
 #[derive(Debug)]
 pub struct StreamWriter<S> {
@@ -150,64 +157,95 @@ impl<S: Standby> StreamWriter<S> {
         record: Vec<u8>,
     ) -> Result<Written, WriteError> {
         let checkpoint = record.into();
-        self.write_chain(Link { checkpoint, writes }, Vec::new())
-            .await
+        let chain = self.write_chain(Link { checkpoint, writes }, Vec::new());
+        Ok(chain.await?.0)
     }
 
-    /// The same for several batches, each in a revision of its own. A chain that was applied in
-    /// part is sent again whole.
+    /// The same for several batches, each in a revision of its own. Also returns how many were
+    /// written: fewer than all if the standby refuses the next one.
+    ///
+    /// Once begun, a chain is finished with the same records: a delayed proposal may still apply
+    /// any of them, and must be recognised.
     pub async fn write_chain(
         &mut self,
         first: Link,
         links: Vec<Link>,
-    ) -> Result<Written, WriteError> {
-        let transaction = Transaction {
+    ) -> Result<(Written, usize), WriteError> {
+        let mut chain = Transaction {
             guard: self.guard,
             checkpoint_key: self.key.clone(),
             checkpoint: first.checkpoint,
             writes: first.writes,
             links,
         };
-        let records: Vec<&Bytes> = transaction.records().collect();
-        let mut attempts = 0;
-        let revision = loop {
-            attempts += u32::try_from(records.len()).unwrap_or(1);
-            match self.standby.write(&transaction).await {
-                Ok(TxnAnswer::Applied(revision)) => break revision,
-                Ok(TxnAnswer::GuardFailed) => match self.settle(&records).await? {
-                    Some(revision) => break revision,
-                    None => return Err(self.never_ours()),
-                },
-                Err(failure @ Failure::NotApplied(_)) => self.wait(&failure).await,
-                Err(failure @ (Failure::Unknown(_) | Failure::NoSpace(_))) => {
-                    self.wait(&failure).await;
-                    if let Some(revision) = self.settle(&records).await? {
-                        break revision;
-                    }
+        let (mut written, mut applied) = (Written::default(), 0);
+        loop {
+            let progress = match self.attempt(&chain).await {
+                Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
+                    if applied > 0 =>
+                {
+                    return Ok((written, applied));
                 }
-                Err(Failure::TooLarge(what)) => {
-                    let enough = self.standby.enough_bytes(&transaction);
-                    let what =
-                        format!("{what}; --max-request-bytes={enough} on the standby is enough");
-                    return Err(WriteError::Refused(Failure::TooLarge(what)));
-                }
-                Err(
-                    failure @ (Failure::TooManyOps(_)
-                    | Failure::Diverged(_)
-                    | Failure::LeaseNotFound(_)
-                    | Failure::Already(_)
-                    | Failure::Refused(_)),
-                ) => return Err(WriteError::Refused(failure)),
+                progress => progress?,
+            };
+            let Some(Progress { count, revision }) = progress else {
+                written.attempts += 1;
+                continue;
+            };
+            let attempts = u32::try_from(count).unwrap_or(u32::MAX);
+            written.add(Written { revision, attempts });
+            applied += count;
+            self.guard = Guard::WrittenAt(revision);
+            self.recovered();
+            if count > chain.links.len() {
+                return Ok((written, applied));
             }
-        };
-        self.guard = Guard::WrittenAt(revision);
-        self.recovered();
-        Ok(Written { revision, attempts })
+            if let Some(next) = chain.links.drain(..count).next_back() {
+                (chain.checkpoint, chain.writes) = (next.checkpoint, next.writes);
+            }
+            chain.guard = self.guard;
+        }
+    }
+
+    /// Sends a chain once, and settles an unclear outcome. None if nothing was applied.
+    async fn attempt(&mut self, chain: &Transaction) -> Result<Option<Progress>, WriteError> {
+        match self.standby.write(chain).await {
+            Ok(TxnAnswer::Applied(revision)) => {
+                let count = chain.links.len() + 1;
+                Ok(Some(Progress { count, revision }))
+            }
+            Ok(TxnAnswer::Partial { count, revision }) => Ok(Some(Progress { count, revision })),
+            Ok(TxnAnswer::Unconfirmed) => self.settle(Some(chain)).await,
+            Ok(TxnAnswer::GuardFailed) => {
+                let progress = self.settle(Some(chain)).await?;
+                progress.map(Some).ok_or_else(|| self.never_ours())
+            }
+            Err(failure @ Failure::NotApplied(_)) => {
+                self.wait(&failure).await;
+                Ok(None)
+            }
+            Err(failure @ (Failure::Unknown(_) | Failure::NoSpace(_))) => {
+                self.wait(&failure).await;
+                self.settle(Some(chain)).await
+            }
+            Err(Failure::TooLarge(what)) => {
+                let enough = self.standby.enough_bytes(chain);
+                let what = format!("{what}; --max-request-bytes={enough} on the standby is enough");
+                Err(WriteError::Refused(Failure::TooLarge(what)))
+            }
+            Err(
+                failure @ (Failure::TooManyOps(_)
+                | Failure::Diverged(_)
+                | Failure::LeaseNotFound(_)
+                | Failure::Already(_)
+                | Failure::Refused(_)),
+            ) => Err(WriteError::Refused(failure)),
+        }
     }
 
     /// Makes sure that the stream is still ours, before something that no transaction can guard.
     pub async fn check(&mut self) -> Result<(), WriteError> {
-        self.settle(&[]).await?;
+        self.settle(None).await?;
         self.recovered();
         Ok(())
     }
@@ -286,15 +324,21 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Finds out whether the last of the records `ours` was written: the revision in which it was,
-    /// or none if the checkpoint is still an earlier one of ours.
-    async fn settle(&mut self, ours: &[&Bytes]) -> Result<Option<i64>, WriteError> {
+    /// Reads the checkpoint to find out how far `chain` was applied; none if the checkpoint is
+    /// still the one before it.
+    async fn settle(
+        &mut self,
+        chain: Option<&Transaction>,
+    ) -> Result<Option<Progress>, WriteError> {
         let key = self.key.clone();
-        match (self.read(&key).await?, self.guard) {
-            (Some(stored), _) if ours.last() == Some(&&stored.value) => {
-                Ok(Some(stored.mod_revision))
-            }
-            (Some(stored), _) if ours.contains(&&stored.value) => Ok(None),
+        let stored = self.read(&key).await?;
+        if let Some((chain, stored)) = chain.zip(stored.as_ref())
+            && let Some(position) = chain.records().position(|record| *record == stored.value)
+        {
+            let (count, revision) = (position + 1, stored.mod_revision);
+            return Ok(Some(Progress { count, revision }));
+        }
+        match (stored, self.guard) {
             (Some(stored), Guard::WrittenAt(revision)) if stored.mod_revision == revision => {
                 Ok(None)
             }
@@ -386,7 +430,7 @@ impl<S: Standby + Leases> StreamWriter<S> {
     /// guard goes with it, so a late copy must do no harm.
     pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), WriteError> {
         loop {
-            self.settle(&[]).await?;
+            self.settle(None).await?;
             let done = match call {
                 LeaseCall::Grant(ttl) => {
                     let granted = self.standby.grant(&[(lease, ttl)]).await;

@@ -15,6 +15,7 @@ use crate::exit::Halt;
 use crate::learner;
 use crate::peer::Transport;
 use crate::peer::stats::Channel;
+use crate::replica::standby::PeerPort;
 use crate::replica::{self, Proof};
 use crate::tls::Tls;
 
@@ -53,6 +54,8 @@ pub struct Board {
     pub commands: Commands,
     /// The TLS configuration of its links.
     pub protected: Vec<Tls>,
+    /// Set if the standby gets ordered writes.
+    pub peer_port: Option<PeerPort>,
     pub events: Events,
     /// How often all keys of the standby are to be checked, if ever.
     pub check_every: Option<Duration>,
@@ -86,6 +89,7 @@ impl Board {
             url: String::new(),
             commands: Commands::default(),
             protected,
+            peer_port: None,
             events: Events::default(),
             check_every: None,
             started: Instant::now(),

@@ -210,6 +210,26 @@ pub(super) const CLUSTERS: &[Family] = &[
         Path("/revision/merged/1"),
     ),
     metric(
+        "ordered_writes_enabled",
+        "1 if --standby-peer-urls is set.",
+        Path("/ordered_writes"),
+    ),
+    metric(
+        "ordered_writes_fallback",
+        "1 while ordered writes fail, and the standby's client API is used instead.",
+        Path("/ordered_writes/fallback"),
+    ),
+    metric(
+        "ordered_writes_fallbacks_total",
+        "Times that ordered writes fell back to the client API.",
+        Path("/ordered_writes/fallbacks"),
+    ),
+    metric(
+        "ordered_writes_transactions_total",
+        "Transactions that were applied through the standby's peer port.",
+        Path("/ordered_writes/proposed"),
+    ),
+    metric(
         "primary_keys",
         "Live keys of the primary.",
         Path("/primary_state/keys"),

@@ -19,6 +19,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::learner::LearnerView;
 use crate::peer::stats::Channel;
 use crate::peer::{Stats, Transport};
+use crate::replica::standby::PeerPort;
 use crate::replica::{BatchView, Checked, Proof, ReplicaView};
 
 impl ProofPage {
@@ -118,6 +119,7 @@ impl Page {
             snapshot: SnapshotPage::of(board, joined.as_ref(), now),
             transport: transport(joined.as_ref().map(|joined| &joined.transport), &learner),
             standby_trouble: board.replica.trouble.borrow().clone(),
+            ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
             events: board.events.shown(now),
         };

@@ -167,6 +167,7 @@ mod tests {
         let mut json = json!(crate::status::released_tests::page());
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
         json["revision"]["merged"] = json!([3, 5]);
+        json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
         serde_json::from_value(json).unwrap()
     }
 
@@ -205,6 +206,9 @@ mod tests {
             "standby_compact_revision 0",
             "standby_auth_pending 1",
             "standby_merged_revision 5",
+            "ordered_writes_enabled 1",
+            "ordered_writes_fallback 1",
+            "ordered_writes_fallbacks_total 2",
             "revision{cluster=\"primary\"} 66",
         ] {
             assert!(text.lines().any(|it| it == full(line)), "{line}:\n{text}");

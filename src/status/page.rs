@@ -13,6 +13,7 @@ use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
+use crate::replica::standby::OrderedStatus;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
@@ -92,6 +93,9 @@ pub struct Page {
     pub transport: TransportPage,
     /// Why the standby does not take a batch, if it does not.
     pub standby_trouble: Option<String>,
+    /// None without `--standby-peer-urls`.
+    #[serde(default)]
+    pub ordered_writes: Option<OrderedStatus>,
     /// Users and roles of the standby, once the primary has any.
     pub standby_users: Option<UsersPage>,
     /// Recent events, the latest first.

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::page::{LossPage, Page};
+use super::sync::LAG_MAX;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 
 pub(super) const RAFT: &str = "raft";
-/// A source that is silent for longer, or a standby that lags by more, is not in sync.
+/// A source that is silent for longer is not in sync.
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
 
 /// A source's report on itself.
@@ -97,7 +98,7 @@ impl Page {
         if self.phase != "waiting" {
             self.not_ready = self.why_stopped().or_else(|| unknown.clone());
         }
-        let is_late = behind.is_some_and(|seconds| seconds > IN_SYNC_WITHIN.as_secs_f64());
+        let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
             let missing = counted(view.missing, "update");
             format!("the standby lacks {missing} of the primary: wait until it has caught up")

@@ -12,6 +12,8 @@ use crate::replica::Proof;
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 /// How long a proof holds. There is a new one every second while the standby keeps up.
 const PROVEN_FOR: Duration = Duration::from_secs(5);
+/// A standby that lags by more is not in sync: those writes exist only in the primary.
+pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
 /// A leader names the end of its log with entries, and not in heartbeats. After a few of these it
 /// sends the entries that a learner lacks.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
@@ -124,7 +126,10 @@ impl Page {
         why.or_else(|| self.why_no_lag())
             .or_else(|| self.why_not_whole())
             .or_else(|| match proof {
-                Some(proof) => self.why_not_proven(proof),
+                Some(proof) => self.why_not_proven(proof).or_else(|| {
+                    let behind = behind.filter(|_| missing > 0)?;
+                    (behind > LAG_MAX.as_secs_f64()).then(|| lacks(missing))
+                }),
                 None => why_not_told(missing, behind, followed?),
             })
     }
@@ -231,13 +236,13 @@ fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Stri
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were missing from the start are older than we know.
-    let is_late = behind > PROVEN_FOR.as_secs_f64() || followed - behind < told_after;
-    is_late.then(|| {
-        format!(
-            "the standby lacks {} of the primary: wait until it has caught up",
-            counted(missing, "entry")
-        )
-    })
+    let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < told_after;
+    is_late.then(|| lacks(missing))
+}
+
+fn lacks(missing: u64) -> String {
+    let missing = counted(missing, "entry");
+    format!("the standby lacks {missing} of the primary: wait until it has caught up")
 }
 
 #[cfg(test)]
@@ -319,8 +324,22 @@ mod tests {
         };
         assert!(!is_in_sync(1_500, 100), "what it lacks since it began");
         assert!(is_in_sync(1_500, 1_400));
-        assert!(is_in_sync(60_000, 56_000));
-        assert!(!is_in_sync(60_000, 54_000));
+        assert!(is_in_sync(60_000, 58_100));
+        assert!(!is_in_sync(60_000, 57_900));
+    }
+
+    #[test]
+    fn a_recent_proof_does_not_hide_a_lag_of_seconds() {
+        let start = Instant::now();
+        let board = board(start);
+        board.proof.send_replace(Some(told(12, 7, start)));
+        board.learner.send_modify(|view| {
+            view.leader_commit = RaftIndex(5_012);
+            view.behind_since = Some(start);
+        });
+        let why = |millis| Page::of(&board, start + Duration::from_millis(millis)).not_in_sync;
+        assert_eq!(why(1_900), None);
+        assert_eq!(why(2_100), Some(lacks(5_000)));
     }
 
     /// Its leader died, and the log of the next one reached back far enough.

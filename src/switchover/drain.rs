@@ -149,7 +149,7 @@ async fn replay(
         until_revision: None,
         replica: replica::ReplicaOptions {
             // Clients are waiting.
-            exact_replay_max: replica::HURRIED_REPLAY_MAX,
+            exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
             ..stream::options(&clusters.standby, &clusters.stream, held)?
         },
         dump_state: None,

@@ -65,6 +65,8 @@ pub async fn drill(
     let standby = Client {
         endpoints: vec![copy.url.clone()],
         session: clusters.standby.session.as_user(user).over(tls),
+        // The peer URLs are those of the real standby.
+        peer_port: None,
         ..clusters.standby.clone()
     };
     let rehearsal = Clusters {

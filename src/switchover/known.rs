@@ -5,7 +5,6 @@ use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
-use crate::pipeline::RIDING_MAX;
 use crate::replica::standby::{Guard, Leases};
 
 /// The facts gathered before anything is changed.
@@ -50,10 +49,9 @@ impl Assessment {
     }
 }
 
-/// None if the entries may all be without effect: those of a frozen primary, or the few that wait
-/// for the next revision.
+/// None if no entry is known, and for a frozen primary, whose entries have no effect.
 pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
-    (held.frozen.is_none() && held.backlog > RIDING_MAX as u64).then_some(held.backlog)
+    (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
 }
 
 /// For a checkpoint that [is disowned](Checkpoint::is_disowned), or beyond the primary.

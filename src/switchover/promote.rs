@@ -9,7 +9,7 @@ use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
 use super::{opening, still, watched};
-use crate::client::{Role, aloud};
+use crate::client::aloud;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
@@ -133,8 +133,7 @@ async fn take_over(
 pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> String {
     let to = RaftIndex(index.0 + INDEX_MARGIN);
     let raising = async {
-        let (client, ..) = clusters.let_in().await?;
-        let standby = client.connect(Role::STANDBY).await?;
+        let (mut standby, _) = clusters.standby().await?;
         standby.raise_index(to, most).await
     };
     match Box::pin(raising).await {
@@ -257,7 +256,7 @@ pub(super) async fn finish(
         revision: checkpoint.revision.0,
         written_at: checkpoint.time,
         brought_over: 0,
-        missing_at_least: known.missing_after(checkpoint),
+        missing_at_least: known.missing_after(checkpoint).max(backlog(checkpoint)),
         missing_about: backlog(checkpoint),
         leases: opened.leases,
         users_without_password: promoting.not_carried().iter().cloned().collect(),

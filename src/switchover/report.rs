@@ -19,10 +19,10 @@ pub struct PromotionReport {
     pub written_at: u64,
     /// Entries recovered from the remains of the primary.
     pub brought_over: u64,
-    /// Entries that a surviving member knows to be committed and the standby lacks; None if no
-    /// member was asked or answered. The real loss may be larger.
+    /// Committed entries that the standby is missing, according to a surviving member or to the
+    /// checkpoint; None if neither knows. The real loss may be larger.
     pub missing_at_least: Option<u64>,
-    /// About so many entries of the primary were known and never written; None if they were few.
+    /// The same according to the checkpoint alone; None if it records no backlog.
     pub missing_about: Option<u64>,
     pub leases: Attached,
     /// Users that need a new password.

@@ -124,7 +124,7 @@ pub(super) fn options(
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::None,
         revisions: Revisions::Same,
-        exact_replay_max: replica::EXACT_REPLAY_MAX,
+        exact_replay_max: replica::FILES_REPLAY_LIMIT,
         check_every: None,
         obeys_resync: false,
         user: standby.user.clone(),

@@ -99,7 +99,7 @@ impl PemFiles {
             cert: read(options.cert, pair.map(|pair| &pair.cert))?,
             key: read(options.key, pair.map(|pair| &pair.key))?,
             trusted_ca: read(options.trusted_ca, settings.trusted_ca.as_ref())?,
-            revoked: read(REVOKED, settings.revoked.as_ref())?,
+            revoked: read(settings.link.crl_option(), settings.revoked.as_ref())?,
         })
     }
 
@@ -114,8 +114,6 @@ impl PemFiles {
         digest.digest128()
     }
 }
-
-const REVOKED: &str = "--peer-crl-file";
 
 fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
     use std::io::Read as _;
@@ -272,7 +270,7 @@ fn trust(
     }
     let revoked = match (&settings.revoked, revoked) {
         (Some(path), Some(bytes)) => Revoked {
-            serials: serials(path, bytes)?,
+            serials: serials(settings.link.crl_option(), path, bytes)?,
             list: path.display().to_string(),
         },
         _ => Revoked::default(),
@@ -287,17 +285,21 @@ fn trust(
 }
 
 /// Serial numbers in revocation lists, which may be in PEM or not.
-fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, FilesError> {
+fn serials(
+    option: &'static str,
+    path: &Path,
+    bytes: &[u8],
+) -> Result<BTreeSet<Vec<u8>>, FilesError> {
     let lists: Result<Vec<_>, _> =
         CertificateRevocationListDer::pem_slice_iter(&separated(bytes)).collect();
-    let mut lists = lists.map_err(|error| content(REVOKED, path, malformed(&error)))?;
+    let mut lists = lists.map_err(|error| content(option, path, malformed(&error)))?;
     if lists.is_empty() {
         lists.push(bytes.into());
     }
     let mut serials = BTreeSet::new();
     for list in lists {
         let (_, list) = CertificateRevocationList::from_der(&list)
-            .map_err(|_| content(REVOKED, path, "it holds no certificate revocation list"))?;
+            .map_err(|_| content(option, path, "it holds no certificate revocation list"))?;
         let revoked = list.iter_revoked_certificates();
         serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
     }

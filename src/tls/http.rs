@@ -1,4 +1,4 @@
-//! The HTTP/1 client: one connection for each request. IO.
+//! The HTTP/1 client: one connection for each request, unless the caller keeps one open. IO.
 //!
 //! No pool (members close a connection that idles for five seconds), no redirects, no proxies.
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{HOST, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -47,8 +48,7 @@ pub struct HttpCall {
 #[derive(Debug)]
 pub struct Exchange {
     pub response: Response<Incoming>,
-    /// Its error also shows in the response or the body.
-    _connection: AbortOnDropHandle<hyper::Result<()>>,
+    connection: HttpConnection,
 }
 
 #[derive(Debug)]
@@ -73,8 +73,7 @@ impl HttpCall {
         url: &str,
         limit: Duration,
     ) -> Result<Exchange, HttpError> {
-        let opened = timeout(limit, Box::pin(self.start(tls, url))).await;
-        opened.unwrap_or(Err(HttpError::Timeout { waited: limit }))
+        within(limit, Box::pin(self.start(tls, url))).await
     }
 
     /// Sends the request and reads the whole response, all within `limit`.
@@ -85,49 +84,110 @@ impl HttpCall {
         limit: Duration,
         limit_bytes: usize,
     ) -> Result<Reply, HttpError> {
-        let reading = async { self.start(tls, url).await?.read(limit_bytes).await };
-        let read = timeout(limit, Box::pin(reading)).await;
-        read.unwrap_or(Err(HttpError::Timeout { waited: limit }))
+        Ok(self.send_first(tls, url, limit, limit_bytes).await?.0)
+    }
+
+    /// The same, and keeps the connection for further requests.
+    pub async fn send_first(
+        self,
+        tls: Option<&Tls>,
+        url: &str,
+        limit: Duration,
+        limit_bytes: usize,
+    ) -> Result<(Reply, HttpConnection), HttpError> {
+        let reading = async {
+            let exchange = self.start(tls, url).await?;
+            let reply = read(exchange.response, limit_bytes).await?;
+            Ok((reply, exchange.connection))
+        };
+        within(limit, Box::pin(reading)).await
     }
 
     async fn start(self, tls: Option<&Tls>, url: &str) -> Result<Exchange, HttpError> {
         let target = Target::parse(url)?;
         let stream = Box::pin(Stream::connect(&target, tls, None)).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+        let (mut sender, connection) = Builder::new()
             .max_buf_size(RECEIVE_BUFFER_BYTES)
             .handshake(TokioIo::new(stream.with_write_timeout()))
             .await?;
+        // Queue the request first: a connection reports why it broke only to a pending request.
+        let answering = sender.send_request(self.request(&target)?);
+        let connection = HttpConnection {
+            target,
+            sender,
+            _task: AbortOnDropHandle::new(tokio::spawn(connection)),
+        };
+        Ok(Exchange {
+            response: answering.await?,
+            connection,
+        })
+    }
+
+    fn request(self, target: &Target) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
         let request = Request::builder().method(self.method).uri(self.path);
         let mut request = request.body(Full::new(self.body))?;
         *request.headers_mut() = self.headers;
-        let host = HeaderValue::from_str(target.authority()).map_err(hyper::http::Error::from)?;
+        let host = HeaderValue::from_str(target.authority())?;
         request.headers_mut().insert(HOST, host);
-        // Queue the request first: a connection reports why it broke only to a pending request.
-        let answering = sender.send_request(request);
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        Ok(Exchange {
-            response: answering.await?,
-            _connection: connection,
-        })
+        Ok(request)
     }
 }
 
 impl Exchange {
-    /// Memory grows as bytes arrive, regardless of the announced length.
     pub async fn read(self, limit_bytes: usize) -> Result<Reply, HttpError> {
-        let (head, mut body) = self.response.into_parts();
-        let mut whole = BytesMut::new();
-        while let Some(frame) = body.frame().await {
-            let chunk = frame?.into_data().unwrap_or_default();
-            if whole.len().saturating_add(chunk.len()) > limit_bytes {
-                return Err(HttpError::TooLong { limit_bytes });
-            }
-            whole.extend_from_slice(&chunk);
-        }
-        Ok(Reply {
-            status: head.status,
-            headers: head.headers,
-            body: whole.freeze(),
-        })
+        read(self.response, limit_bytes).await
     }
+}
+
+/// A connection for one request at a time. Dropping it closes the connection.
+#[derive(Debug)]
+pub struct HttpConnection {
+    target: Target,
+    sender: SendRequest<Full<Bytes>>,
+    /// Its error also shows in the response or the body.
+    _task: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+impl HttpConnection {
+    /// Sends a request and reads the whole response, all within `limit`. After an error the
+    /// connection is unusable.
+    pub async fn send(
+        &mut self,
+        call: HttpCall,
+        limit: Duration,
+        limit_bytes: usize,
+    ) -> Result<Reply, HttpError> {
+        let reading = async {
+            self.sender.ready().await?;
+            let response = self.sender.send_request(call.request(&self.target)?);
+            read(response.await?, limit_bytes).await
+        };
+        within(limit, Box::pin(reading)).await
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, HttpError>>,
+) -> Result<T, HttpError> {
+    let done = timeout(limit, work).await;
+    done.unwrap_or(Err(HttpError::Timeout { waited: limit }))
+}
+
+/// Memory grows as bytes arrive, regardless of the announced length.
+async fn read(response: Response<Incoming>, limit_bytes: usize) -> Result<Reply, HttpError> {
+    let (head, mut body) = response.into_parts();
+    let mut whole = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let chunk = frame?.into_data().unwrap_or_default();
+        if whole.len().saturating_add(chunk.len()) > limit_bytes {
+            return Err(HttpError::TooLong { limit_bytes });
+        }
+        whole.extend_from_slice(&chunk);
+    }
+    Ok(Reply {
+        status: head.status,
+        headers: head.headers,
+        body: whole.freeze(),
+    })
 }

@@ -10,6 +10,8 @@ pub enum Link {
     Primary,
     /// To the standby's client URLs.
     Standby,
+    /// To the standby's peer URLs.
+    StandbyPeer,
     /// To our own status address.
     Status,
     ZooKeeper,
@@ -31,8 +33,17 @@ impl Link {
             Self::Peer => "peer",
             Self::Primary => "primary",
             Self::Standby => "standby",
+            Self::StandbyPeer => "standby-peer",
             Self::Status => "status",
             Self::ZooKeeper => "zookeeper",
+        }
+    }
+
+    /// Only the two peer links have a revocation list.
+    pub(super) fn crl_option(self) -> &'static str {
+        match self == Self::StandbyPeer {
+            true => "--standby-peer-crl-file",
+            false => "--peer-crl-file",
         }
     }
 
@@ -56,6 +67,12 @@ impl Link {
                 key: "--standby-key",
                 trusted_ca: "--standby-cacert",
                 skip_verify: "--standby-insecure-skip-tls-verify",
+            },
+            Self::StandbyPeer => OptionNames {
+                cert: "--standby-peer-cert-file",
+                key: "--standby-peer-key-file",
+                trusted_ca: "--standby-peer-trusted-ca-file",
+                skip_verify: "--standby-peer-insecure-skip-tls-verify",
             },
             Self::ZooKeeper => OptionNames {
                 cert: "--zookeeper-cert",

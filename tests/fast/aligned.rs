@@ -7,14 +7,14 @@ use etcd_syncer::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest;
 use etcd_syncer::ledger::Sizes;
 use etcd_syncer::pipeline::reserved;
-use etcd_syncer::replica::{End, Revisions, resync};
-use tokio::time::{sleep, timeout};
+use etcd_syncer::replica::{End, ReplayLimit, Revisions, resync};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::crash::primary::Primary;
 use super::crash::process::{Process, STREAM, Setup};
 use super::crash::way::{Counted, Event, Way};
 use super::fake_standby::FakeStandby;
-use super::requests::{grant, log, put, put_all};
+use super::requests::{delete, grant, log, put, put_all};
 
 /// Nothing takes so long, in the time of the tests.
 const STUCK: Duration = Duration::from_secs(3600);
@@ -201,4 +201,65 @@ async fn a_key_that_vanishes_while_it_is_mended_comes_back() {
     let state = way.keys.state();
     let kept = &state.keys[&b"a"[..]];
     assert_eq!((&*kept.value, kept.lease), (&b"1"[..], LeaseId(0)));
+}
+
+/// A process with the default limit, whose standby takes 20 ms for each transaction.
+async fn with_slow_standby() -> Process {
+    let mut way = way(&[]);
+    (way.delay, way.chain_len_max) = (Duration::from_millis(20), 1);
+    Process::begin_with_limit(way, setup(), ReplayLimit::Auto).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_a_backlog_is_replayed_for_a_second_or_as_long_as_an_outage_allows() {
+    for (entries, earned, is_merged) in [
+        (45, 0, false),
+        (90, 0, true),
+        (400, 9, false),
+        (400, 7, true),
+    ] {
+        let (mut process, began) = (with_slow_standby().await, Instant::now());
+        let earned = Duration::from_secs(earned);
+        let deadline = Some((began + earned).into_std());
+        process.shown.replay_deadline.send_replace(deadline);
+        process.stream_last(log(puts(entries, entries))).await;
+        let run = format!("{entries} entries, {earned:?}: {:?}", began.elapsed());
+        // The first checkpoint of a new standby shifts its first revisions.
+        let merged = process.checkpoint().merged();
+        assert_eq!(merged.is_some_and(|it| it.last.0 > 5), is_merged, "{run}");
+        assert!(
+            began.elapsed() <= earned.max(Duration::from_secs(1)),
+            "{run}"
+        );
+    }
+}
+
+/// Each of these entries would end a merged batch.
+#[tokio::test(start_paused = true)]
+async fn by_default_a_churning_lock_does_not_hold_back_data() {
+    let churn = (0..750).flat_map(|_| [put("lock", "", 1), delete("lock", "")]);
+    let (mut process, began) = (with_slow_standby().await, Instant::now());
+    let requests = [grant(1)]
+        .into_iter()
+        .chain(churn)
+        .chain([put("last", "", 0)]);
+    process.stream_last(log(requests)).await;
+    assert_eq!(process.checkpoint().index, RaftIndex(1_502));
+    assert!(
+        began.elapsed() < Duration::from_secs(1),
+        "{:?}",
+        began.elapsed()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_checkpoint_records_a_small_backlog_until_it_is_written() {
+    let mut process = with_slow_standby().await;
+    let stopping = sleep(Duration::from_millis(110));
+    process.stream_until(log(puts(30, 30)), stopping).await;
+    let checkpoint = process.checkpoint();
+    assert!(checkpoint.index < RaftIndex(10), "{checkpoint:?}");
+    assert_eq!(checkpoint.index.0 + checkpoint.backlog, 30);
+    process.stream_last(Vec::new()).await;
+    assert_eq!(process.checkpoint().backlog, 0);
 }

@@ -222,50 +222,40 @@ impl State {
         self.under_way.push((at, transaction.clone()));
     }
 
-    /// The limits that hold for all links of a chain together.
-    pub(crate) fn check_chain(&self, chain: &Transaction) -> Result<(), Failure> {
-        let lists = || {
-            chain
-                .links
-                .iter()
-                .map(|link| &link.writes)
-                .chain([&chain.writes])
-        };
-        let bytes = lists()
-            .flat_map(|writes| flat(writes))
-            .map(|write| write_bytes(&write));
-        if bytes.sum::<usize>() > self.request_bytes_max {
-            let what = "etcdserver: request is too large";
-            return Err(Failure::TooLarge(what.to_owned()));
-        }
-        if lists().map(|writes| writes.len() + 1).sum::<usize>() > self.txn_ops_max {
-            return Err(too_many_ops());
-        }
-        Ok(())
-    }
-
-    /// All copies of a chain arrive.
+    /// All transactions of a chain arrive, up to one that the standby would refuse.
     fn apply(&mut self, chain: &Transaction) -> Result<TxnAnswer, Failure> {
-        self.check_chain(chain)?;
         let mut answer = self.apply_one(chain)?;
-        for (before, link) in chain.records().zip(&chain.links) {
+        for (count, (before, link)) in (1..).zip(chain.records().zip(&chain.links)) {
             let stored = self.keys.get(&chain.checkpoint_key);
-            answer = match stored.filter(|stored| stored.value == before) {
-                Some(stored) => self.apply_one(&Transaction {
-                    guard: Guard::WrittenAt(stored.modified),
-                    checkpoint_key: chain.checkpoint_key.clone(),
-                    checkpoint: link.checkpoint.clone(),
-                    writes: link.writes.clone(),
-                    links: Vec::new(),
-                })?,
-                None => TxnAnswer::GuardFailed,
+            let Some(stored) = stored.filter(|stored| stored.value == before) else {
+                answer = match answer {
+                    TxnAnswer::GuardFailed => answer,
+                    _ => TxnAnswer::Unconfirmed,
+                };
+                continue;
             };
+            let revision = stored.modified;
+            let applied = self.apply_one(&Transaction {
+                guard: Guard::WrittenAt(revision),
+                checkpoint_key: chain.checkpoint_key.clone(),
+                checkpoint: link.checkpoint.clone(),
+                writes: link.writes.clone(),
+                links: Vec::new(),
+            });
+            match applied {
+                Ok(applied) => answer = applied,
+                Err(_) => return Ok(TxnAnswer::Partial { count, revision }),
+            }
         }
         Ok(answer)
     }
 
     fn apply_one(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         let writes = flat(&transaction.writes);
+        if writes.iter().map(write_bytes).sum::<usize>() > self.request_bytes_max {
+            let what = "etcdserver: request is too large";
+            return Err(Failure::TooLarge(what.to_owned()));
+        }
         self.check(transaction, &writes)?;
         if !self.holds(transaction) {
             return Ok(TxnAnswer::GuardFailed);
@@ -520,6 +510,10 @@ impl FakeStandby {
 }
 
 impl Standby for FakeStandby {
+    fn chain_len_max(&self) -> usize {
+        8
+    }
+
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         let (course, answer) = {
             let mut state = self.state();

@@ -17,7 +17,10 @@ const IMPORTS: &[(&str, &str)] = &[
     ("snapshot", "etcd pipeline"),
     ("peer", "etcd exit tls"),
     ("learner", "etcd exit peer pipeline"),
-    ("replica", "client etcd exit ledger pipeline snapshot tls"),
+    (
+        "replica",
+        "client etcd exit ledger peer pipeline snapshot tls",
+    ),
     ("zookeeper", "client etcd exit ledger pipeline replica tls"),
     ("config", "client etcd exit pipeline replica tls zookeeper"),
     (
@@ -118,8 +121,11 @@ const PURE: &[&str] = &[
     "replica/install/past",
     "replica/leased",
     "replica/lock/state",
+    "replica/merging",
     "replica/pace",
     "replica/proof",
+    "replica/standby/ordered/proposal",
+    "replica/standby/ordered/validation",
     "replica/standby/request",
     "replica/standby/shared/rule",
     "snapshot/bbolt/",

@@ -37,17 +37,42 @@ pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<S
     attach(primary, standby, &[]).await
 }
 
+/// The options that lead to the client URLs of this primary; a password goes by the environment.
+pub fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
+    let urls = primary.client_endpoints().join(",");
+    let mut args = vec![format!("--primary-endpoints={urls}")];
+    if let Some(security) = primary.security() {
+        args.extend(security.primary_args()?);
+    }
+    Ok(args)
+}
+
+impl Cluster {
+    /// The options for ordered writes to this standby.
+    pub fn ordered_args(&self) -> Result<Vec<String>> {
+        self.ordered_args_via(&self.peer_urls())
+    }
+
+    /// The same through other URLs, such as those of proxies.
+    pub fn ordered_args_via(&self, urls: &[String]) -> Result<Vec<String>> {
+        let mut args = vec![format!("--standby-peer-urls={}", urls.join(","))];
+        if let Some(security) = self.security() {
+            args.extend(security.standby_peer_args()?);
+        }
+        Ok(args)
+    }
+}
+
 /// Restores the standby from the file that `seed` writes with these arguments.
 pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
     let folder = Folder::new("seed")?;
     let file = folder.path().join("seed.db");
-    let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+    let mut seed = tokio::process::Command::new(super::syncer::binary());
     seed.args(["seed", "--stream", STREAM])
         .arg(&file)
         .args(args)
-        .args(["--primary-endpoints", &primary.client_endpoints().join(",")]);
+        .args(primary_args(primary)?);
     if let Some(security) = primary.security() {
-        seed.args(security.primary_args()?);
         let password = security.password();
         seed.envs(password.map(|word| ("ETCD_SYNCER_PRIMARY_PASSWORD", word)));
     }

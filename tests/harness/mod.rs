@@ -55,7 +55,8 @@ pub mod zookeeper;
 
 pub use aligned::{assert_aligned, at_one_revision, merged};
 pub use attach::{
-    attach, attach_both, attach_pair, attach_seeded, attach_within, seed, wait_in_sync, wait_phase,
+    attach, attach_both, attach_pair, attach_seeded, attach_within, primary_args, seed,
+    wait_in_sync, wait_phase,
 };
 pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, Files, Wanted};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::attach::attach_within;
+use super::attach::{attach_within, primary_args};
 use super::cluster::{Cluster, ClusterBuilder};
 use super::command::command;
 use super::compare::assert_same_leases;
@@ -196,12 +196,4 @@ impl Scene {
             Some(again) => bail!("it halts again: {again}"),
         }
     }
-}
-
-fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
-    let security = primary.security().context("a primary without auth")?;
-    let urls = primary.client_endpoints().join(",");
-    let mut args = security.primary_args()?;
-    args.push(format!("--primary-endpoints={urls}"));
-    Ok(args)
 }

@@ -176,6 +176,19 @@ impl Security {
         ])
     }
 
+    /// Flags of the program under test for the peer ports of a standby like this.
+    ///
+    /// # Errors
+    /// If its certificate can't be written.
+    pub fn standby_peer_args(&self) -> Result<Vec<String>> {
+        let Files { cert, key } = self.issue("proposer")?;
+        Ok(vec![
+            format!("--standby-peer-cert-file={}", cert.display()),
+            format!("--standby-peer-key-file={}", key.display()),
+            format!("--standby-peer-trusted-ca-file={}", self.ca_file()),
+        ])
+    }
+
     /// Flags of the program under test for a standby like this; a password goes by the environment.
     ///
     /// # Errors

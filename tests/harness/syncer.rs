@@ -18,6 +18,8 @@ use super::ports::free_port;
 use super::process::Process;
 use super::source::{Source, watch_variables};
 
+const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
+
 /// The build under test.
 pub(super) fn binary() -> String {
     std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer").to_owned())
@@ -153,6 +155,13 @@ impl SyncerBuilder {
         self
     }
 
+    /// The program's own default of `--exact-replay-max`; 30 s unless set.
+    #[must_use]
+    pub fn default_replay_limit(mut self) -> Self {
+        self.envs.retain(|(name, _)| name != REPLAY_LIMIT);
+        self
+    }
+
     /// A variable of its environment.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
@@ -221,7 +230,8 @@ impl Syncer {
     pub fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
         let folder = Folder::new("syncer")?;
         let mut security = Vec::new();
-        let mut envs = Vec::new();
+        // With the default, a busy test machine would decide which revisions are merged.
+        let mut envs = vec![(REPLAY_LIMIT.into(), "30s".into())];
         let is_tls = primary
             .peer_urls()
             .iter()

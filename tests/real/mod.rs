@@ -10,6 +10,7 @@ mod offline;
 mod package;
 mod pages;
 mod peer;
+mod proposals;
 mod snapshot;
 mod standby_suite;
 mod tls;

@@ -13,8 +13,9 @@ use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::{Change, Digest, KeyMeta, Row, Value};
 use etcd_syncer::pipeline::scope::{Scope, parse};
 use etcd_syncer::replica::standby::{
-    Etcd, Failure, Guard, Link, Standby, Stored, Transaction, TxnAnswer,
+    Etcd, Failure, Guard, Link, PeerPort, Standby, Stored, Transaction, TxnAnswer,
 };
+use etcd_syncer::replica::{StreamWriter, WriteError, Written};
 
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
 use crate::harness::{Cluster, Version, read_keys, standby};
@@ -42,6 +43,8 @@ pub(crate) struct Real {
     cluster: Cluster,
     id: ClusterId,
     client: Client,
+    /// Set for ordered writes.
+    pub(crate) peer_port: Option<PeerPort>,
 }
 
 impl Real {
@@ -52,7 +55,13 @@ impl Real {
             id: ClusterId(cluster.cluster_id().await?),
             client: cluster.client().await?,
             cluster,
+            peer_port: None,
         })
+    }
+
+    pub(crate) fn ordered(mut self) -> Self {
+        self.peer_port = Some(PeerPort::new(self.cluster.peer_urls(), None));
+        self
     }
 }
 
@@ -60,7 +69,8 @@ impl Bench for Real {
     type Standby = Etcd;
 
     fn standby_for(&self, scope: Scope) -> Etcd {
-        let mut standby = standby(self.cluster.client_endpoints(), AuthSession::new(None));
+        let standby = standby(self.cluster.client_endpoints(), AuthSession::new(None));
+        let mut standby = standby.with_peer_port(self.peer_port.clone());
         standby.set_scope("test", &scope);
         standby
     }
@@ -145,7 +155,7 @@ impl Bench for FakeStandby {
     }
 }
 
-fn checkpoint_key() -> Bytes {
+pub(crate) fn checkpoint_key() -> Bytes {
     reserved::checkpoint_key("s")
 }
 
@@ -200,7 +210,7 @@ pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> 
 pub(crate) fn applied(answer: Result<TxnAnswer, Failure>) -> Result<Guard> {
     match answer? {
         TxnAnswer::Applied(revision) => Ok(Guard::WrittenAt(revision)),
-        TxnAnswer::GuardFailed => anyhow::bail!("the guard failed"),
+        other => anyhow::bail!("{other:?}"),
     }
 }
 
@@ -518,25 +528,63 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
         }
     };
     for is_taken in [false, true] {
-        let (mut standby, guard) = claimed(bench).await?;
-        let before = standby.about().await?.revision;
-        applied(standby.write(&chain(guard, 2)).await)?;
+        let (standby, guard) = claimed(bench).await?;
+        let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
+        let before = writer.standby().about().await?.revision;
+        // An earlier attempt is applied late, and in part.
+        let mut earlier =
+            StreamWriter::new(bench.standby(), checkpoint_key(), guard, Default::default());
+        write_chain(&mut earlier, chain(guard, 2)).await?;
         if is_taken {
             bench.put(&checkpoint_key(), b"theirs").await?;
         } else {
-            let answer = standby.write(&chain(guard, 7)).await?;
-            ensure!(answer == TxnAnswer::Applied(before + 8), "{answer:?}");
+            let (written, count) = write_chain(&mut writer, chain(guard, 41)).await?;
+            ensure!(
+                (written.revision, count) == (before + 42, 42),
+                "{written:?}"
+            );
             let keys = bench.contents().await?;
-            for number in 1..=8 {
+            for number in 1..=42 {
                 let (_, modified, version) = keys[format!("k{number}").as_bytes()];
                 ensure!((modified, version) == (before + number, 1), "{keys:?}");
             }
         }
-        fails_guard(bench, &mut standby, &chain(guard, 7)).await?;
+        let again = refused(bench, writer.standby(), &chain(guard, 7)).await??;
+        let is_unapplied = matches!(again, TxnAnswer::GuardFailed | TxnAnswer::Unconfirmed);
+        ensure!(is_unapplied, "{again:?}");
     }
-    let (mut standby, guard) = claimed(bench).await?;
-    let answer = refused(bench, &mut standby, &chain(guard, 42)).await?;
-    ensure!(matches!(answer, Err(Failure::TooManyOps(_))), "{answer:?}");
+    // The chain ends before a transaction that the standby refuses.
+    let (standby, guard) = claimed(bench).await?;
+    let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
+    let mut too_long = chain(guard, 9);
+    too_long.links[5].writes = (0..128).map(|key| put(format!("x{key}"), "")).collect();
+    ensure!(write_chain(&mut writer, too_long).await?.1 == 6);
+    let keys = bench.contents().await?;
+    ensure!(keys[&checkpoint_key()[..]].0 == b"6" && !keys.contains_key(&b"x0"[..]));
+    Ok(())
+}
+
+pub(crate) async fn write_chain<S: Standby>(
+    writer: &mut StreamWriter<S>,
+    chain: Transaction,
+) -> Result<(Written, usize), WriteError> {
+    let (checkpoint, writes) = (chain.checkpoint, chain.writes);
+    writer
+        .write_chain(Link { checkpoint, writes }, chain.links)
+        .await
+}
+
+async fn pads_exactly(bench: &impl Bench) -> Result<()> {
+    let (mut standby, Guard::WrittenAt(at)) = claimed(bench).await? else {
+        anyhow::bail!("no revision");
+    };
+    let (padding, to) = (reserved::padding_key("s"), at + 3_000);
+    for (written_at, expected) in [(at - 1, at), (at, to), (at, to)] {
+        let record = (checkpoint_key(), written_at);
+        let raised = standby.raise_revision(&padding, Some(&record), to).await?;
+        let now = standby.about().await?.revision;
+        ensure!((raised, now) == (expected, expected), "{raised}, {now}");
+    }
     Ok(())
 }
 
@@ -547,6 +595,7 @@ async fn suite(bench: &impl Bench) -> Result<()> {
     applies_a_chain_once_and_in_order(bench)
         .await
         .context("chain")?;
+    pads_exactly(bench).await.context("padding")?;
     tells_an_empty_standby(bench).await.context("empty")?;
     takes_nested_writes_whole(bench).await.context("nested")?;
     keeps_values(bench).await.context("kept values")?;
@@ -575,7 +624,17 @@ macro_rules! real {
     ($name:ident, $version:ident) => {
         #[tokio::test]
         async fn $name() -> Result<()> {
-            suite(&Real::start(Version::$version, &[]).await?).await
+            let bench = Real::start(Version::$version, &[]).await?;
+            suite(&bench).await?;
+            let bench = bench.ordered();
+            applies_a_chain_once_and_in_order(&bench).await?;
+            pads_exactly(&bench).await?;
+            let status = bench.peer_port.context("no peer port")?.status();
+            ensure!(
+                status.proposed > 3_000 && status.fallbacks == 0,
+                "{status:?}"
+            );
+            Ok(())
         }
     };
 }

@@ -31,6 +31,7 @@ const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the primary");
 const LISTEN: Brief = ("listen-peer-url", "Where to listen for its members");
 const ADVERTISE: Brief = ("advertise-peer-url", "Where its members reach this process");
 const STANDBY: Brief = ("standby-endpoints", "Client URLs of the standby");
+const STANDBY_PEERS: Brief = ("standby-peer-urls", "Peer URLs of the standby");
 const STREAM: Brief = ("stream", "Name of the replication");
 
 const PROGRAM: Summary = Summary {
@@ -68,17 +69,18 @@ const SUBCOMMANDS: &[Summary] = &[
             LISTEN,
             ADVERTISE,
             STANDBY,
+            STANDBY_PEERS,
             STREAM,
             ("zookeeper-servers", "Follow ZooKeeper instead"),
             ("include-prefix", "Replicate only these keys"),
-            ("data-dir", "Folder of this process"),
             ("listen-status", "Address for status and metrics"),
         ],
         example: "etcd-syncer run --primary-peer-urls=http://10.0.0.1:2380 \\
     --primary-endpoints=http://10.0.0.1:2379 \\
     --listen-peer-url=http://0.0.0.0:2390 \\
     --advertise-peer-url=http://10.0.0.9:2390 \\
-    --standby-endpoints=http://10.1.0.1:2379",
+    --standby-endpoints=http://10.1.0.1:2379 \\
+    --standby-peer-urls=http://10.1.0.1:2380",
     },
     Summary {
         command: "status",

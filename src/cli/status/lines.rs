@@ -27,6 +27,13 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
         line("standby", &standby(page)),
         line("check", &checked(page.check.as_ref())),
     ];
+    if page
+        .ordered_writes
+        .as_ref()
+        .is_some_and(|it| it.fallback.is_none())
+    {
+        lines.push(line("writes", "ordered, through the standby's peer port"));
+    }
     let rows = page.source.rows.iter().filter(|row| !row.is_warning);
     lines.extend(rows.map(|row| line(&row.label, &row.text)));
     lines.extend(alarms(page).iter().map(|alarm| {
@@ -279,6 +286,15 @@ fn alarms(page: &Page) -> Vec<String> {
     let mut alarms: Vec<String> = warnings
         .map(|row| format!("{}: {}", row.label, row.text))
         .collect();
+    let fallback = page
+        .ordered_writes
+        .as_ref()
+        .and_then(|it| it.fallback.as_ref());
+    if let Some(why) = fallback {
+        alarms.push(format!(
+            "ordered writes fell back to the client API, and are retried: {why}"
+        ));
+    }
     if page.is_voter {
         alarms.push(
             "this learner was promoted to a voter: remove it from the primary, and add it again"

@@ -127,6 +127,7 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
         out,
         "{}\nNow start a syncer to it: `etcd-syncer run` with these --standby-endpoints and \
          --primary-endpoints, which have changed places, and with peer URLs or --source watch. \
+         Any --standby-peer-urls must be those of this cluster. \
          Once that is in sync, `etcd-syncer switch` with \
          the same ones moves clients back.",
         if report.is_aligned {

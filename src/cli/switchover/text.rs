@@ -117,8 +117,9 @@ fn describe_backlog(
     if let Some(backlog) = known.backlog() {
         writeln!(
             out,
-            "backlog  the primary was about {backlog} entries ahead. A running syncer first writes \
-             those that it has; the disk of a stopped member has them all (--data-dir)"
+            "backlog  the primary was at least {} ahead. A running syncer first writes those that \
+             it has; the disk of a stopped member has them all (--data-dir)",
+            counted(backlog, "entry")
         )?;
         if known.has_unfinished_snapshot() {
             writeln!(
@@ -153,21 +154,18 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
         "Running syncers of stream {:?} end by themselves now.",
         report.stream
     )?;
-    if let Some(missing) = report.missing_at_least.filter(|missing| *missing > 0) {
-        writeln!(
+    match report.missing_at_least {
+        _ if report.is_planned => {}
+        Some(0) => writeln!(out, "Data loss: none that a surviving member knows of.")?,
+        Some(missing) => writeln!(
             out,
-            "It lacks at least {} that a member of the primary has.",
+            "Data loss: unknown, at least {}.",
             counted(missing, "entry")
-        )?;
-    }
-    if let Some(lost) = report
-        .missing_about
-        .filter(|lost| Some(*lost) > report.missing_at_least)
-    {
-        writeln!(
+        )?,
+        None => writeln!(
             out,
-            "It lacks about {lost} entries that the primary was known to have."
-        )?;
+            "Data loss: unknown. The primary may have had writes that were never replicated."
+        )?,
     }
     if report.leases.missing > 0 {
         writeln!(

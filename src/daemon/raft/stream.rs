@@ -80,7 +80,10 @@ impl App {
         if session.found_new_history {
             self.turn.disown().await;
         }
-        Ok(self.halted(halt).await)
+        tokio::select! {
+            exit = Box::pin(self.halted(halt)) => Ok(exit),
+            never = Box::pin(replica.answer_while_halted()) => match never {},
+        }
     }
 
     fn learner(

@@ -58,7 +58,7 @@ pub struct Checkpoint {
     pub deletion: Option<Deletion>,
     /// A snapshot is to be compared with the standby's own keys, which are whole until then.
     pub resync: bool,
-    /// The primary is known to be about so many entries ahead; 0 if they are few. Its clients have
+    /// The primary is known to be at least so many entries ahead. Its clients have
     /// seen them, even if the standby never gets them.
     pub backlog: u64,
 }
@@ -161,7 +161,8 @@ impl Checkpoint {
     /// Moves it past an update.
     pub fn advance(&mut self, update: &Update) {
         self.backlog = self.backlog.saturating_sub(match update.origin {
-            UpdateOrigin::Entry(..) => 1,
+            // A watch of a prefix passes the revisions of other keys in one update.
+            UpdateOrigin::Entry(..) => self.distance_to(update.position.revision).max(1),
             UpdateOrigin::History | UpdateOrigin::Installed(_) => {
                 self.distance_to(update.position.revision)
             }

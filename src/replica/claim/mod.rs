@@ -23,7 +23,7 @@ use super::padding::Padding;
 use super::standby::{Guard, Leases, Standby};
 use super::ttls::Doubts;
 use super::writer::StreamWriter;
-use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, chain, pipeline};
+use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, pipeline};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
@@ -195,7 +195,6 @@ impl<S: Standby + Leases> Claimable<S> {
             strayed: 0,
             backlog: Backlog::default(),
             padding: Padding::default(),
-            chain_bytes_max: chain::BYTES_MAX,
             ledger,
             checks: Checks::new(&options),
             doubts: Doubts::default(),

@@ -16,9 +16,11 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision, Term};
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings, ShownKey};
 use crate::pipeline::scope::Scope;
-use crate::replica::chain;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
+
+/// Updates that are read ahead. Each may be as large as a batch.
+const QUEUE_LEN: usize = 16;
 
 /// A database to install, with its place in the primary's log and the members there.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +63,7 @@ pub(super) fn start(
     JoinHandle<Result<(), InstallError>>,
     mpsc::Receiver<Message>,
 ) {
-    let (messages_in, messages) = mpsc::channel(chain::LINKS_MAX);
+    let (messages_in, messages) = mpsc::channel(QUEUE_LEN);
     let target = target.clone();
     let reading = tokio::task::spawn_blocking(move || {
         read(&target, known, settings, bytes_max, &messages_in)

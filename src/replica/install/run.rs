@@ -12,10 +12,11 @@ use super::read::{Baseline, Message, Target, start};
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::ledger::checkpoint::{Basis, Numbering, Phase};
 use crate::pipeline::Alignment;
-use crate::pipeline::plan::{Batch, Update, UpdateOrigin};
+use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{ResolverSettings, Rules};
 use crate::replica::Replica;
-use crate::replica::chain::LINKS_MAX;
+use crate::replica::chain::Chain;
+use crate::replica::merging::Decision;
 use crate::replica::standby::{Auth, Leases, Standby};
 
 /// Updates that are read and not written yet.
@@ -24,7 +25,7 @@ struct Pending {
     /// The snapshot's revision.
     revision: Revision,
     /// Revisions of its history, for the next chain.
-    chain: Vec<Batch>,
+    chain: Chain,
     /// Revisions that the standby is past already: they go with the next update.
     merged: Vec<Update>,
     /// Cleared to have the rest of the history written as a difference.
@@ -185,7 +186,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         } else {
             let batch = self.batch(pending.with(update));
             pending.chain.push(batch);
-            if pending.chain.len() == LINKS_MAX {
+            if pending.chain.is_full(self.writer.standby()) {
                 self.replay_chain(pending).await?;
             }
         }
@@ -194,15 +195,17 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Writes the revisions that were collected, and ends the replay if the rest takes too long.
     async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
-        let (count, started) = (pending.chain.len(), tokio::time::Instant::now());
+        let (count, started) = (pending.chain.batches.len(), tokio::time::Instant::now());
         if count == 0 {
             return Ok(());
         }
-        self.commit(std::mem::take(&mut pending.chain)).await?;
+        self.commit(std::mem::take(&mut pending.chain).batches)
+            .await?;
         self.show_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
-        self.backlog.merging.note(count, started.elapsed(), left);
-        if self.must_merge(left).await {
+        let (now, took) = (tokio::time::Instant::now().into_std(), started.elapsed());
+        self.backlog.merging.note_exact(now, count, took);
+        if self.decide_merge(left).await != Decision::Exact {
             pending.replays.store(false, Ordering::Relaxed);
         }
         Ok(())

@@ -6,6 +6,7 @@
 mod auth;
 mod etcd;
 mod leases;
+mod ordered;
 mod pages;
 pub(super) mod request;
 pub mod shared;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 pub use auth::{Auth, read_store, read_users};
 pub use etcd::Etcd;
 pub use leases::Leases;
+pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
 
 pub use crate::client::{About, Failure, Granted, Stored};
@@ -73,6 +75,11 @@ pub enum TxnAnswer {
     Applied(i64),
     /// The guard did not hold; nothing was written.
     GuardFailed,
+    /// The first `count` transactions of a chain were applied, the last of them in this revision.
+    Partial { count: usize, revision: i64 },
+    /// The guard of a link did not hold. Any number of the transactions before it may be applied,
+    /// now or later.
+    Unconfirmed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,8 +97,13 @@ pub trait Standby: Send {
     /// Says which keys are the stream's, and whether it shares them. Until then all are its own.
     fn set_scope(&mut self, _stream: &str, _scope: &Scope) {}
 
-    /// Tries to apply a transaction, once. A chain goes on from the link that is next, and the
-    /// answer is about its last one; after a failure any number of its links may be applied.
+    /// The longest chain that is worth building now; 1 if transactions go one at a time anyway.
+    fn chain_len_max(&self) -> usize {
+        1
+    }
+
+    /// Tries to apply a transaction, or the beginning of a chain, once. A refusal is about the
+    /// first transaction. After any other failure, any number of them may be applied.
     fn write(
         &mut self,
         transaction: &Transaction,

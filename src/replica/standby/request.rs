@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{Guard, Link, Transaction};
+use super::{Guard, Transaction};
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
@@ -19,48 +19,15 @@ use crate::pipeline::resolve::Value;
 /// For the header with the user, and numbers that grow.
 const MARGIN_BYTES: usize = 1 << 10;
 
-/// A `TxnRequest` whose parts are encoded already, as it is sent several times.
-#[derive(Clone, prost::Message)]
-#[prost(skip_debug)]
-pub(super) struct Encoded {
-    #[prost(bytes = "bytes", repeated, tag = "1")]
-    compare: Vec<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    success: Vec<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    failure: Vec<Bytes>,
-}
+pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 
-impl From<TxnRequest> for Encoded {
-    fn from(txn: TxnRequest) -> Self {
-        fn each(parts: &[impl prost::Message]) -> Vec<Bytes> {
-            parts
-                .iter()
-                .map(|part| part.encode_to_vec().into())
-                .collect()
-        }
-        Self {
-            compare: each(&txn.compare),
-            success: each(&txn.success),
-            failure: each(&txn.failure),
-        }
-    }
-}
+/// etcd's `CompareResult`.
+const LESS: i32 = 2;
 
-/// The request. Each link of a chain is the `else` of the one before it. `scope`: the ranges that
+/// The request for the first transaction of a chain. `scope`: the ranges that
 /// [`Guard::NothingThere`] wants empty.
 pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     let key = &transaction.checkpoint_key;
-    let links: Vec<_> = transaction.records().zip(&transaction.links).collect();
-    let failure = links
-        .into_iter()
-        .rfold(Vec::new(), |failure, (before, link)| {
-            vec![of(Request::RequestTxn(TxnRequest {
-                compare: vec![equal(key, TargetUnion::Value(before.clone()))],
-                success: operations(key, &link.checkpoint, &link.writes),
-                failure,
-            }))]
-        });
     let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
     if let Guard::SeparatePromotion(_) = transaction.guard {
         let separate = KeyRange::single(&promotion_key(key));
@@ -69,17 +36,53 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     TxnRequest {
         compare: guard(transaction, scope),
         success,
-        failure,
+        failure: Vec::new(),
     }
 }
 
-/// An empty put of `key`, if the record is still as that revision wrote it.
-pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>) -> TxnRequest {
+/// The requests for the links of a chain.
+pub(super) fn links(transaction: &Transaction) -> impl ExactSizeIterator<Item = TxnRequest> {
+    let (key, mut before) = (&transaction.checkpoint_key, &transaction.checkpoint);
+    transaction.links.iter().map(move |link| {
+        let before = std::mem::replace(&mut before, &link.checkpoint);
+        TxnRequest {
+            compare: vec![equal(key, TargetUnion::Value(before.clone()))],
+            success: operations(key, &link.checkpoint, &link.writes),
+            failure: Vec::new(),
+        }
+    })
+}
+
+/// An empty put of `key`, if the record is still as that revision wrote it. It does nothing once
+/// the key was written in revision `to`, so late or duplicated copies cannot overshoot.
+pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> TxnRequest {
     let holds = record.map(|(key, at)| equal(key, TargetUnion::ModRevision(*at)));
+    let is_short = Compare {
+        result: LESS,
+        ..equal(key, TargetUnion::ModRevision(to))
+    };
     TxnRequest {
-        compare: holds.into_iter().collect(),
+        compare: holds.into_iter().chain([is_short]).collect(),
         success: operations(key, &Bytes::new(), &[]),
         failure: Vec::new(),
+    }
+}
+
+/// A transaction that makes a raft entry, succeeds, and changes nothing.
+pub(super) fn no_op() -> TxnRequest {
+    let key = Bytes::from_static(b"-");
+    let never = Compare {
+        result: LESS,
+        ..equal(&key, TargetUnion::Version(0))
+    };
+    let inner = TxnRequest {
+        compare: vec![never],
+        success: operations(&key, &Bytes::new(), &[]),
+        failure: Vec::new(),
+    };
+    TxnRequest {
+        success: vec![of(Request::RequestTxn(inner))],
+        ..TxnRequest::default()
     }
 }
 
@@ -123,15 +126,6 @@ fn conditional(nested: &Nested<Conditional>) -> RequestOp {
 /// A `--max-request-bytes` that lets the transaction through, in whole KiB.
 pub(super) fn enough_bytes(request: &TxnRequest) -> usize {
     (request.encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
-}
-
-/// About the bytes that a link adds to a chain. Its record is written, and compared by the next.
-pub(in crate::replica) fn link_bytes(link: &Link) -> usize {
-    let writes = link
-        .writes
-        .iter()
-        .map(|write| operation(write).encoded_len());
-    2 * link.checkpoint.len() + writes.sum::<usize>()
 }
 
 fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {

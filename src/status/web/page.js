@@ -128,6 +128,11 @@ function details(status) {
     rows.push(["Clients after a switch-over", revision.is_aligned
       ? aligned : "open their watches anew: the standby has revisions of its own"]);
   }
+  if (status.ordered_writes) {
+    const { fallback } = status.ordered_writes;
+    const text = fallback ? `fell back to the client API: ${fallback}` : "through the standby's peer port";
+    rows.push(["Ordered writes", text, fallback ? "busy" : null]);
+  }
   for (const { link, expires, alarm, is_verified: isVerified } of status.certificates) {
     const until = expires ? `certificates good until ${day(expires, "numeric")}` : "encrypted";
     const doubt = isVerified || link === "status" ? null : "anybody is believed at the other end";

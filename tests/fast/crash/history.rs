@@ -138,10 +138,10 @@ async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
             (0..random.usize(..4)).map(|_| (random.usize(..40), EVENTS[random.usize(..4)]));
         let faults: Vec<_> = faults.collect();
         let way = Way::new(standby, Counted::Writes, faults.clone());
-        until_through(&way, &run, async |way: &Way, _| {
+        Box::pin(until_through(&way, &run, async |way: &Way, _| {
             let mut process = Process::begin(way.clone(), setup()).await;
             catch_up(&mut process, &primary, by_snapshot).await;
-        })
+        }))
         .await;
         if faults
             .iter()

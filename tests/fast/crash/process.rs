@@ -16,7 +16,8 @@ use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Judge};
 use etcd_syncer::replica::install::Target;
 use etcd_syncer::replica::standby::{Auth, Leases, Standby};
 use etcd_syncer::replica::{
-    Claimable, EXACT_REPLAY_MAX, End, Input, Replica, ReplicaOptions, Revisions, Shown,
+    Claimable, End, FILES_REPLAY_LIMIT, Input, ReplayLimit, Replica, ReplicaOptions, Revisions,
+    Shown,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -76,7 +77,7 @@ fn options(revisions: Revisions) -> ReplicaOptions {
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::Follow,
         revisions,
-        exact_replay_max: EXACT_REPLAY_MAX,
+        exact_replay_max: FILES_REPLAY_LIMIT,
         check_every: None,
         obeys_resync: true,
         user: OURS.to_owned(),
@@ -111,8 +112,12 @@ impl<S: Standby + Auth + Leases> Process<S> {
 
     /// One that merges a backlog which would take longer than this.
     pub(crate) async fn begin_merging(standby: S, setup: Setup, after: Duration) -> Self {
+        Self::begin_with_limit(standby, setup, ReplayLimit::Fixed(after)).await
+    }
+
+    pub(crate) async fn begin_with_limit(standby: S, setup: Setup, limit: ReplayLimit) -> Self {
         let options = ReplicaOptions {
-            exact_replay_max: after,
+            exact_replay_max: limit,
             ..options(setup.revisions)
         };
         Self::begin_with(standby, setup, options).await

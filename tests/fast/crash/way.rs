@@ -64,6 +64,8 @@ pub(crate) struct Way {
     pub(crate) users: FakeAuth,
     /// How long a transaction or a chain takes.
     pub(crate) delay: Duration,
+    /// 1 for a standby without ordered writes.
+    pub(crate) chain_len_max: usize,
     calls: Arc<Mutex<Calls>>,
     dead: CancellationToken,
 }
@@ -86,6 +88,7 @@ impl Way {
             ending: Vec::new(),
         };
         Self {
+            chain_len_max: keys.chain_len_max(),
             keys,
             users: FakeAuth::new(true),
             delay: Duration::ZERO,
@@ -202,6 +205,10 @@ fn only<T>(mut answers: Vec<Result<T, Failure>>) -> Result<T, Failure> {
 }
 
 impl Standby for Way {
+    fn chain_len_max(&self) -> usize {
+        self.chain_len_max
+    }
+
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
@@ -210,9 +217,10 @@ impl Standby for Way {
         for links in 0..transaction.links.len() {
             let mut begun = transaction.clone();
             begun.links.truncate(links);
-            self.keys.state().check_chain(transaction)?;
             let write = async |this: &mut Self| this.keys.write(&begun).await;
-            self.write_one("link", write).await?;
+            if let partial @ TxnAnswer::Partial { .. } = self.write_one("link", write).await? {
+                return Ok(partial);
+            }
         }
         let write = async |this: &mut Self| this.keys.write(transaction).await;
         self.write_one("transaction", write).await

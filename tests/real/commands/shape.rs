@@ -12,12 +12,13 @@ const GROUPS: [&str; 8] = [
 ];
 
 /// Options that only select a cluster or a stream.
-const WHERE: [&str; 7] = [
+const WHERE: [&str; 8] = [
     "--config",
     "--endpoints",
     "--primary-endpoints",
     "--primary-peer-urls",
     "--standby-endpoints",
+    "--standby-peer-urls",
     "--stream",
     "--user",
 ];

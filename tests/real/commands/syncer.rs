@@ -248,10 +248,13 @@ impl Scene<'_> {
         self.primary.add_learner(&url).await?;
         let run = "etcd-syncer run --primary-peer-urls http://10.0.0.1:2380 \
                    --primary-endpoints $PRIMARY --standby-endpoints $STANDBY \
+                   --standby-peer-urls http://10.1.0.1:2380 \
                    --listen-peer-url http://10.1.0.1:2390 --advertise-peer-url http://10.1.0.1:2390 \
                    --data-dir syncer > syncer.log 2>&1 &";
+        let standby_peers = self.standby.peer_urls().join(",");
         let values = [
             ("http://10.0.0.1:2380", "$NEW_PEERS"),
+            ("http://10.1.0.1:2380", standby_peers.as_str()),
             ("http://10.1.0.1:2390", url.as_str()),
             (" > syncer.log 2>&1 &", ""),
         ];

@@ -401,3 +401,46 @@ async fn the_request_size_that_is_named_is_enough() -> Result<()> {
     });
     followed.await.map(drop)
 }
+
+#[tokio::test]
+async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
+    let cluster = |members| {
+        Cluster::builder(Version::V3_6)
+            .no_fsync()
+            .members(members)
+            .start()
+    };
+    let (primary, mut standby) = tokio::try_join!(cluster(1), cluster(3))?;
+    let (folder, urls) = (tempfile::tempdir()?, standby.peer_urls());
+    let follower = urls[(standby.leader().await? + 1) % 3].clone();
+    let before = revision(&standby).await?;
+    for (given, outcome, words) in [
+        (None, "warning", "off"),
+        (Some(urls.join(",")), "ok", "accepts them"),
+        (Some(follower), "warning", "is not the leader"),
+        (
+            Some(standby.client_endpoints().join(",")),
+            "warning",
+            "not a peer URL",
+        ),
+    ] {
+        let mut options = right(&primary, &standby, &folder)?;
+        options.extend(given.map(|urls| ("standby-peer-urls", urls)));
+        let (checks, is_good) = checks(&options).await?;
+        let check = checks
+            .iter()
+            .find(|check| check["what"] == "ordered writes");
+        let check = check.context("no check of ordered writes")?;
+        let (found, remedy) = (check["found"].to_string(), check["remedy"].to_string());
+        ensure!(
+            is_good && check["outcome"] == outcome && found.contains(words),
+            "{check}"
+        );
+        ensure!(
+            outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
+            "{check}"
+        );
+    }
+    ensure!(revision(&standby).await? == before);
+    Ok(())
+}

@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::history::{away, burst, events};
 use crate::harness::{
-    Cluster, Syncer, Version, cases, command, eventually, halfway, read_keys, report,
+    Cluster, Syncer, Version, attach, cases, command, eventually, halfway, primary_args, read_keys,
+    report, wait_in_sync, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -122,5 +123,38 @@ async fn the_compaction_of_an_abandoned_promotion_is_announced() -> Result<()> {
     )
     .await?;
     ensure!(dry["clients"] == "merged", "{dry}");
+    Ok(())
+}
+
+/// A process that still runs knows of the writes after the halt, too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
+    for (is_running, lost) in [(false, "1 entry"), (true, "21 entries")] {
+        let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+        let standby = cluster().extra_args(["--max-request-bytes=65536"]).start();
+        let (mut primary, standby) = tokio::try_join!(cluster().start(), standby)?;
+        let mut syncer = attach(&primary, &standby, &[&primary_args(&primary)?[0]]).await?;
+        let mut client = primary.client().await?;
+        client.put("first", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        client.put("large", vec![0; 100_000], None).await?;
+        wait_phase(&mut syncer, "halted").await?;
+        for _ in 0..20 {
+            client.put("later", "", None).await?;
+        }
+        let index = primary.status(0).await?.raft_index();
+        let knows = |status: &serde_json::Value| status["raft"]["primary_index"] == index;
+        syncer.wait_status("the last entry", SOON, knows).await?;
+        if !is_running {
+            syncer.kill()?;
+        }
+        primary.kill(0)?;
+        let done = command("promote", &standby, &["--yes"]).await?;
+        let said = String::from_utf8_lossy(&done.stdout);
+        ensure!(
+            said.contains(&format!("Data loss: unknown, at least {lost}.")),
+            "{done:?}"
+        );
+    }
     Ok(())
 }

@@ -17,6 +17,7 @@ mod leases;
 mod lost_backlog;
 mod many_leases;
 mod one_writable;
+mod ordered;
 mod peer_port;
 mod promote;
 mod replay;

@@ -141,6 +141,7 @@ impl Auth for Etcd {
 
     fn log_in_as_user(&mut self, name: &str) {
         self.cluster = self.cluster.as_user(name);
+        self.ordered.disconnect();
     }
 
     fn leave_endpoint(&mut self) {

@@ -1,13 +1,13 @@
-//! The real standby: a stream's operations on it, through etcd's public client API.
+//! The real standby: a stream's operations on it, through etcd's public client API and,
+//! for ordered writes, its peer port.
 
 mod auth;
+mod raise;
 
 use bytes::Bytes;
-use etcd_client::proto::{PbTxnOpResponse, PbTxnResponse};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn};
-use futures_util::future;
-use futures_util::stream::{self, StreamExt};
 
+use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
 use super::shared::{Adoption, Copies};
 use super::{
     About, Failure, Granted, KeyValue, Leases, Standby, Stored, Transaction, TxnAnswer, request,
@@ -16,13 +16,13 @@ use crate::client::Cluster;
 use crate::etcd::ids::{LeaseId, MemberId, Revision};
 use crate::etcd::pb::etcdpb::TxnRequest;
 use crate::etcd::range::KeyRange;
-use crate::etcd::session::Connection;
 use crate::pipeline::plan::{enough_txn_ops, list_max, nest};
 use crate::pipeline::scope::Scope;
 
 #[derive(Debug)]
 pub struct Etcd {
     cluster: Cluster,
+    ordered: OrderedWriter,
     scope: Box<Scope>,
     /// With a shared scope, these are read and written in the place of its keys.
     copies: Option<Copies>,
@@ -45,12 +45,6 @@ impl From<etcd_client::KeyValue> for KeyValue {
     }
 }
 
-const TXN: &str = "/etcdserverpb.KV/Txn";
-
-/// How many puts of padding are under way at a time. etcd refuses requests while 5,000
-/// committed entries are not applied.
-const PUTS_AT_A_TIME: usize = 768;
-
 /// Beyond this length of an operation list no standby is asked whether it takes it.
 const TXN_OPS_PROBED_MAX: usize = 4096;
 
@@ -60,12 +54,20 @@ impl Etcd {
     pub fn new(cluster: Cluster) -> Self {
         Self {
             cluster,
+            ordered: OrderedWriter::default(),
             scope: Box::default(),
             copies: None,
             adoption: Adoption::Never,
             txn_ops_max: None,
             enough_bytes: 0,
         }
+    }
+
+    /// The same standby, with ordered writes through this peer port.
+    #[must_use]
+    pub fn with_peer_port(self, port: Option<PeerPort>) -> Self {
+        let ordered = OrderedWriter::new(port);
+        Self { ordered, ..self }
     }
 
     /// Holds for the puts from now on.
@@ -135,25 +137,6 @@ impl Etcd {
     }
 }
 
-async fn send(
-    to: &Connection,
-    txn: &request::Encoded,
-) -> Result<PbTxnResponse, etcd_client::Error> {
-    let answer = Box::pin(to.call(TXN, txn.clone())).await;
-    answer.map_err(etcd_client::Error::GRpcStatus)
-}
-
-/// Which transaction of a chain was applied, counted from 0.
-fn applied(answer: &PbTxnResponse) -> Option<usize> {
-    if answer.succeeded {
-        return Some(0);
-    }
-    let Some(PbTxnOpResponse::ResponseTxn(next)) = &answer.responses.first()?.response else {
-        return None;
-    };
-    Some(applied(next)? + 1)
-}
-
 fn up_to(range: &KeyRange, limit: usize) -> GetOptions {
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let options = GetOptions::new().with_range(range.request_end());
@@ -185,23 +168,26 @@ impl Standby for Etcd {
         self.enough_bytes
     }
 
-    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
-        let request = self.request(transaction).await?;
-        self.enough_bytes = request::enough_bytes(&request);
-        let request = &request::Encoded::from(request);
-        let links = transaction.links.len();
-        // One copy for each revision: in whatever order they arrive, each does the next one.
-        let asked = self.cluster.call(|to| async move {
-            future::try_join_all((0..=links).map(|_| send(&to, request))).await
-        });
-        let answers: Vec<PbTxnResponse> = asked.await?;
-        let Some(last) = answers.iter().find(|answer| applied(answer) == Some(links)) else {
-            return Ok(TxnAnswer::GuardFailed);
-        };
-        match &last.header {
-            Some(header) => Ok(TxnAnswer::Applied(header.revision)),
-            None => Err(Failure::Unknown("an answer without a header".to_owned())),
+    fn chain_len_max(&self) -> usize {
+        match self.ordered.is_available() {
+            true => GROUP_LEN_MAX,
+            false => 1,
         }
+    }
+
+    async fn write(&mut self, transaction: &Transaction) -> Result<TxnAnswer, Failure> {
+        let first = self.request(transaction).await?;
+        self.enough_bytes = request::enough_bytes(&first);
+        let links = request::links(transaction);
+        let sent = Box::pin(self.ordered.send(&self.cluster, first, links)).await?;
+        let (count, revision) = (sent.proposed + 1, sent.revision()?);
+        self.ordered.confirm(&sent, sent.response.succeeded);
+        Ok(match sent.response.succeeded {
+            true if count > transaction.links.len() => TxnAnswer::Applied(revision),
+            true => TxnAnswer::Partial { count, revision },
+            false if sent.proposed > 0 => TxnAnswer::Unconfirmed,
+            false => TxnAnswer::GuardFailed,
+        })
     }
 
     async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, Failure> {
@@ -269,21 +255,7 @@ impl Standby for Etcd {
         record: Option<&(Bytes, i64)>,
         to: i64,
     ) -> Result<i64, Failure> {
-        let mut now = self.about().await?.revision;
-        let put = &request::Encoded::from(request::padding(padding, record));
-        while now < to {
-            let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
-            let puts = (now..to).map(|_| cluster.attempt(send(connection, put)));
-            let mut puts = stream::iter(puts).buffer_unordered(PUTS_AT_A_TIME);
-            while let Some(put) = puts.next().await {
-                let put = put?;
-                if !put.succeeded {
-                    return Ok(now);
-                }
-                now = now.max(put.header.map_or(0, |header| header.revision));
-            }
-        }
-        Ok(now)
+        Box::pin(self.pad(&request::padding(padding, record, to), to)).await
     }
 
     async fn compact(&mut self, revision: i64) -> Result<(), Failure> {

@@ -1,0 +1,76 @@
+//! Options for ordered writes through the standby's peer port. Those for TLS mirror the primary's.
+
+use std::path::PathBuf;
+
+use super::ConfigError;
+use super::protection::Protection;
+use super::url::{self, Urls};
+use crate::replica::standby::PeerPort;
+use crate::tls::{Link, MinVersion, TlsSettings};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Standby")]
+pub(super) struct StandbyPeerArgs {
+    /// Peer URLs of all members of the standby, separated by commas. Recommended: revisions are
+    /// then written in groups through the leader's peer port, which keeps the primary's history at
+    /// its full write rate. After any failure the client API is used.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_STANDBY_PEER_URLS",
+        value_delimiter = ',',
+        value_parser = url::PEER,
+        value_name = "URL,.."
+    )]
+    standby_peer_urls: Vec<Urls>,
+
+    /// Client certificate for those URLs. It gives full control of the standby, regardless of auth.
+    #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_CERT_FILE", value_name = "FILE")]
+    standby_peer_cert_file: Option<PathBuf>,
+
+    /// Key of that certificate.
+    #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_KEY_FILE", value_name = "FILE")]
+    standby_peer_key_file: Option<PathBuf>,
+
+    /// CAs that sign the peer certificates of the standby's members.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_STANDBY_PEER_TRUSTED_CA_FILE",
+        value_name = "FILE"
+    )]
+    standby_peer_trusted_ca_file: Option<PathBuf>,
+
+    /// Revocation list for the peer certificates of the standby.
+    #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_CRL_FILE", value_name = "FILE")]
+    standby_peer_crl_file: Option<PathBuf>,
+
+    /// Skip verification of the standby's peer certificates; needed if its members run with
+    /// --peer-auto-tls. An attacker on that connection can then read the replicated values.
+    #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_INSECURE_SKIP_TLS_VERIFY")]
+    standby_peer_insecure_skip_tls_verify: bool,
+}
+
+impl StandbyPeerArgs {
+    /// None without a URL.
+    pub(super) fn check(self, min_version: MinVersion) -> Result<Option<PeerPort>, ConfigError> {
+        let urls = self.standby_peer_urls.concat();
+        let protection = Protection {
+            link: Link::StandbyPeer,
+            cert: self.standby_peer_cert_file,
+            key: self.standby_peer_key_file,
+            trusted_ca: self.standby_peer_trusted_ca_file,
+            skip_verify: self.standby_peer_insecure_skip_tls_verify,
+            min_version,
+        };
+        if urls.is_empty() {
+            let needs_urls =
+                |option: &str| ConfigError::TlsNeeds(option.to_owned(), "--standby-peer-urls");
+            return protection.given().map(needs_urls).map_or(Ok(None), Err);
+        }
+        let protected = urls.iter().find(|url| url.starts_with("https:"));
+        let tls = protection.load(protected, |settings| TlsSettings {
+            revoked: self.standby_peer_crl_file,
+            ..settings
+        })?;
+        Ok(Some(PeerPort::new(urls, tls)))
+    }
+}

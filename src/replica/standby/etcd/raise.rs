@@ -1,0 +1,114 @@
+//! Raises the standby's revision or raft index with many copies of one transaction. IO.
+//!
+//! Their order does not matter, so the client API gets them concurrently. Ordered writes are still
+//! several times as fast.
+
+use std::time::Duration;
+
+use etcd_client::proto::PbTxnResponse;
+use futures_util::stream::{self, StreamExt as _};
+
+use super::Etcd;
+use crate::client::Wait;
+use crate::etcd::ids::RaftIndex;
+use crate::etcd::pb::etcdpb::TxnRequest;
+use crate::exit::Fatal;
+use crate::replica::standby::ordered::Sent;
+use crate::replica::standby::{Failure, request};
+
+/// Requests in flight on the client API, which refuses writes while 5,000 committed entries are not
+/// applied.
+const IN_FLIGHT: usize = 768;
+/// Requests between two checks of the progress, and of whether ordered writes are available again.
+const ROUND_MAX: usize = 8_192;
+const TEST_ENTRIES: u64 = 32;
+/// Long enough for the election of a leader.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+
+impl Etcd {
+    /// Sends the padding transaction until the revision is `to`. Returns the revision, which is
+    /// lower if the transaction's guard fails.
+    pub(super) async fn pad(&mut self, padding: &TxnRequest, to: i64) -> Result<i64, Failure> {
+        let mut now = self.cluster.about().await?.revision;
+        while now < to {
+            let sent = self.repeat(padding, now.abs_diff(to)).await?;
+            let before = std::mem::replace(&mut now, sent.revision()?);
+            let gained = usize::try_from(now - before).unwrap_or(0);
+            if !sent.response.succeeded && now < to {
+                break;
+            }
+            self.ordered.confirm(&sent, gained > sent.proposed);
+        }
+        Ok(now)
+    }
+
+    /// Raises the raft index to `to`, unless more than `most` entries are missing. Entries of other
+    /// clients count, too.
+    pub async fn raise_index(&mut self, to: RaftIndex, most: u64) -> Result<RaftIndex, Fatal> {
+        let mut now = self.cluster.index().await?;
+        if now.distance_to(to) > most {
+            return Ok(now);
+        }
+        let mut wait = None;
+        while now < to {
+            let sent = self.repeat(&request::no_op(), now.distance_to(to)).await;
+            let before = std::mem::replace(&mut now, self.cluster.index().await?);
+            match sent {
+                Ok(sent) => {
+                    let were_applied = before.distance_to(now) > sent.proposed as u64;
+                    self.ordered.confirm(&sent, were_applied);
+                    wait = None;
+                }
+                Err(failure) => {
+                    let wait = wait.get_or_insert_with(|| Wait::new(RETRY_FOR));
+                    let may_pass = failure.suggests_another_endpoint();
+                    if !may_pass || !wait.again("the standby", &failure).await {
+                        return Err(self.cluster.fatal("raise the raft index of", &failure));
+                    }
+                }
+            }
+        }
+        Ok(now)
+    }
+
+    /// Proposes a few transactions that change nothing, to test ordered writes. The peer port's
+    /// status has the outcome.
+    pub async fn test_ordered_writes(&mut self) -> Result<(), Fatal> {
+        let to = RaftIndex(self.cluster.index().await?.0 + TEST_ENTRIES);
+        self.raise_index(to, TEST_ENTRIES).await.map(drop)
+    }
+
+    /// Sends up to `count` copies of a transaction. The response is the one with the highest
+    /// revision, and has succeeded only if all have.
+    async fn repeat(&mut self, txn: &TxnRequest, count: u64) -> Result<Sent, Failure> {
+        let count = usize::try_from(count).unwrap_or(usize::MAX).min(ROUND_MAX);
+        if self.ordered.is_available() {
+            let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
+            return Box::pin(self.ordered.send(&self.cluster, txn.clone(), later)).await;
+        }
+        let (cluster, connection) = (&self.cluster, &self.cluster.connection().await?);
+        let copies = (0..count).map(|_| {
+            cluster.attempt(Box::pin(async {
+                let response = connection.call(request::TXN, txn.clone()).await;
+                response.map_err(etcd_client::Error::GRpcStatus)
+            }))
+        });
+        let mut responses = stream::iter(copies).buffer_unordered(IN_FLIGHT);
+        let revision = |response: &PbTxnResponse| response.header.as_ref().map(|it| it.revision);
+        let mut latest = PbTxnResponse::default();
+        while let Some(response) = responses.next().await {
+            let response: PbTxnResponse = response?;
+            latest.succeeded = response.succeeded;
+            if revision(&response) > revision(&latest) {
+                latest.header = response.header;
+            }
+            if !latest.succeeded {
+                break;
+            }
+        }
+        Ok(Sent {
+            proposed: 0,
+            response: latest,
+        })
+    }
+}

@@ -1,0 +1,168 @@
+//! The standby's peer URLs, and whether ordered writes use them at present. IO.
+//!
+//! All clients of a process share one [`PeerPort`], so that a failure is logged once and delays
+//! only one write. Retries run in the background: an unresponsive port must not hold up the client
+//! API.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::leader::{Leader, LeaderError, LeaderStatus, Member};
+use crate::client::Cluster;
+use crate::etcd::backoff::Backoff;
+use crate::etcd::ids::ClusterId;
+use crate::tls::Tls;
+
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_RETRY: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub struct PeerPort(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    urls: Vec<String>,
+    tls: Option<Tls>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    status: OrderedStatus,
+    /// Known once the standby has reported it.
+    cluster: Option<ClusterId>,
+    is_retrying: bool,
+    backoff: Backoff,
+}
+
+/// Ordered writes, as `/status` reports them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct OrderedStatus {
+    /// Why the client API is used instead; none while ordered writes work.
+    pub fallback: Option<String>,
+    /// How often a fallback began.
+    pub fallbacks: u64,
+    /// Transactions that were applied as proposals.
+    pub proposed: u64,
+}
+
+impl PeerPort {
+    #[must_use]
+    pub fn new(urls: Vec<String>, tls: Option<Tls>) -> Self {
+        let state = Mutex::new(State {
+            status: OrderedStatus::default(),
+            cluster: None,
+            is_retrying: false,
+            backoff: Backoff::new(FIRST_RETRY, LONGEST_RETRY),
+        });
+        Self(Arc::new(Shared { urls, tls, state }))
+    }
+
+    #[must_use]
+    pub fn urls(&self) -> &[String] {
+        &self.0.urls
+    }
+
+    #[must_use]
+    pub fn tls(&self) -> Option<&Tls> {
+        self.0.tls.as_ref()
+    }
+
+    #[must_use]
+    pub fn status(&self) -> OrderedStatus {
+        self.state().status.clone()
+    }
+
+    /// Looks for the leader without writing, so that a wrong URL or certificate is reported before
+    /// the first burst of writes.
+    pub async fn probe(&self, cluster: ClusterId) {
+        self.state().cluster = Some(cluster);
+        if let Err(error) = self.find_leader(cluster).await {
+            self.fall_back(&error);
+        }
+    }
+
+    /// One error for each URL that does not lead to a member of this cluster.
+    pub async fn unreachable(&self, cluster: ClusterId) -> Vec<String> {
+        let urls = self.urls().iter();
+        let members = urls.map(|url| Member::connect(url, self.tls(), cluster));
+        let members = futures_util::future::join_all(members).await;
+        let errors = members.into_iter().filter_map(Result::err);
+        errors.map(|error| error.to_string()).collect()
+    }
+
+    pub(super) fn is_available(&self) -> bool {
+        !self.state().is_retrying
+    }
+
+    pub(super) async fn connect(&self, cluster: &Cluster) -> Result<Leader, LeaderError> {
+        let status = LeaderStatus::of(cluster).await?;
+        self.state().cluster = Some(status.cluster);
+        let member = self.find_leader(status.cluster).await?;
+        Ok(Leader::new(member, &status))
+    }
+
+    pub(super) fn note_applied(&self, transactions: usize) {
+        let mut state = self.state();
+        state.status.proposed += transactions as u64;
+        state.backoff.reset();
+        state.recover();
+    }
+
+    pub(super) fn fall_back(&self, error: &LeaderError) {
+        let mut state = self.state();
+        if state.status.fallback.replace(error.to_string()).is_none() {
+            state.status.fallbacks += 1;
+            tracing::warn!(
+                reason = %error,
+                "ordered writes failed: falling back to the standby's client API, and retrying"
+            );
+        }
+        if !std::mem::replace(&mut state.is_retrying, true) {
+            let was_unreachable = matches!(error, LeaderError::NotFound(_));
+            tokio::spawn(retry(Arc::downgrade(&self.0), was_unreachable));
+        }
+    }
+
+    async fn find_leader(&self, cluster: ClusterId) -> Result<Member, LeaderError> {
+        Box::pin(Member::find_leader(self.urls(), self.tls(), cluster)).await
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Holders only assign fields, so poisoning is harmless.
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn recover(&mut self) {
+        if self.status.fallback.take().is_some() {
+            tracing::info!("ordered writes through the standby's peer port have resumed");
+        }
+    }
+}
+
+/// Makes the port available again once its leader responds. That ends the fallback if the leader
+/// was unreachable. After any other failure, only an applied proposal ends it.
+async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
+    while let Some(port) = shared.upgrade().map(PeerPort) {
+        let wait = port.state().backoff.next_wait();
+        tokio::time::sleep(wait).await;
+        let cluster = port.state().cluster;
+        if let Some(cluster) = cluster
+            && let Err(error) = port.find_leader(cluster).await
+        {
+            port.state().status.fallback = Some(error.to_string());
+            was_unreachable = true;
+            continue;
+        }
+        let mut state = port.state();
+        state.is_retrying = false;
+        if was_unreachable {
+            state.recover();
+        }
+        return;
+    }
+}

@@ -1,0 +1,90 @@
+//! Decides whether a transaction may be proposed. Pure.
+//!
+//! The peer port skips the client API's validation, and a malformed entry makes every member panic
+//! at each restart. So a transaction is proposed only if the client API would certainly accept it.
+//! Any other one is sent through the client API, which gives the real verdict.
+//!
+//! No call reports `--max-request-bytes`. The largest request that the client API has accepted
+//! stands in for it, and likewise for `--max-txn-ops`.
+//!
+//! # Source
+//! etcd `server/etcdserver/api/v3rpc/key.go`: `checkTxnRequest`, `checkIntervals`.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::etcd::pb::etcdpb::request_op::Request;
+use crate::etcd::pb::etcdpb::{DeleteRangeRequest, TxnRequest};
+
+/// Lower bounds of the standby's limits on a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    bytes: usize,
+    txn_ops: usize,
+}
+
+impl Limits {
+    /// The client API has accepted this request, whether or not its guard held.
+    pub(super) fn note_accepted(&mut self, txn: &TxnRequest) {
+        self.bytes = self.bytes.max(txn.encoded_len());
+        self.txn_ops = self.txn_ops.max(txn_ops(txn));
+    }
+
+    pub(super) fn admit(&self, txn: &TxnRequest) -> bool {
+        txn.encoded_len() <= self.bytes && txn_ops(txn) <= self.txn_ops && is_valid(txn)
+    }
+}
+
+/// The smallest `--max-txn-ops` that lets the transaction through.
+fn txn_ops(txn: &TxnRequest) -> usize {
+    let longest = txn.compare.len().max(txn.success.len());
+    let operations = txn.success.iter().chain(&txn.failure);
+    let nested = operations.filter_map(|op| match &op.request {
+        Some(Request::RequestTxn(inner)) => Some(txn_ops(inner)),
+        _ => None,
+    });
+    longest.max(txn.failure.len()) + nested.max().unwrap_or(0)
+}
+
+fn is_valid(txn: &TxnRequest) -> bool {
+    let mut keys = Keys::default();
+    if !keys.collect(txn) {
+        return false;
+    }
+    let Keys { mut puts, deletes } = keys;
+    puts.sort_unstable();
+    let covers_a_put = |delete: &&DeleteRangeRequest| {
+        let first = puts.get(puts.partition_point(|put| **put < delete.key));
+        let end = &delete.range_end;
+        first.is_some_and(|put| **put == delete.key || end[..] == [0] || *put < end)
+    };
+    puts.is_sorted_by(|a, b| a < b) && !deletes.iter().any(covers_a_put)
+}
+
+/// The keys that a transaction writes, at any depth.
+#[derive(Default)]
+struct Keys<'a> {
+    puts: Vec<&'a Bytes>,
+    deletes: Vec<&'a DeleteRangeRequest>,
+}
+
+impl<'a> Keys<'a> {
+    /// False for an invalid operation, and for any kind that replication does not build.
+    fn collect(&mut self, txn: &'a TxnRequest) -> bool {
+        txn.failure.is_empty()
+            && txn.compare.iter().all(|compare| !compare.key.is_empty())
+            && txn.success.iter().all(|op| match &op.request {
+                Some(Request::RequestPut(put)) => {
+                    self.puts.push(&put.key);
+                    let has_two_values = put.ignore_value && !put.value.is_empty();
+                    !(put.key.is_empty() || has_two_values || put.ignore_lease)
+                }
+                Some(Request::RequestDeleteRange(delete)) => {
+                    self.deletes.push(delete);
+                    !delete.key.is_empty()
+                }
+                Some(Request::RequestTxn(inner)) => self.collect(inner),
+                Some(Request::RequestRange(_)) | None => false,
+            })
+    }
+}
