@@ -14,7 +14,7 @@ help:
 	@echo "make lint    the formatters and linters of all languages"
 	@echo "make test    all tests, on real etcd 3.4, 3.5, 3.6 and 3.7"
 	@echo "make check   lint and test"
-	@echo "make bench   this program beside etcdctl make-mirror, in one run"
+	@echo "make bench   rates, lag and promotion times beside etcdctl make-mirror; BENCH=--help"
 	@echo "make soak    what a learner costs its primary, kills and losses by the hundred, and"
 	@echo "             MINUTES=$(MINUTES) of random histories"
 	@echo "make page    the status page in a real browser: pictures, and errors of accessibility"
@@ -55,7 +55,7 @@ demo:
 	@tests/demo/run.sh
 
 bench: setup
-	$(CARGO) test --release --test bench
+	$(CARGO) test --release --test bench -- $(BENCH)
 
 soak: setup
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .

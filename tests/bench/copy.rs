@@ -2,7 +2,7 @@
 //!
 //! The time of each tool runs from its start to the moment when the standby has every key.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
@@ -15,6 +15,7 @@ use crate::tool::{Kind, Tool};
 const PREFIX: &str = "copy/";
 /// The last key in the keyspace's order.
 const LAST: &str = "copy/end";
+const COPIED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Fills a primary, and has each tool copy it.
 ///
@@ -24,7 +25,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Copy>> {
     let primary = setup.primary(Log::Cut).start().await?;
     fill(setup, &primary).await?;
     Ok(vec![
-        copy(setup, Kind::Syncer, &primary).await?,
+        copy(setup, Kind::Ordered, &primary).await?,
         copy(setup, Kind::Watch, &primary).await?,
         copy(setup, Kind::Mirror, &primary).await?,
     ])
@@ -47,14 +48,7 @@ async fn copy(setup: &Setup, kind: Kind, primary: &Cluster) -> Result<Copy> {
 
 async fn fill(setup: &Setup, primary: &Cluster) -> Result<()> {
     let keys = setup.conditions.keys;
-    let filled = load::write(
-        &primary.client_endpoints(),
-        PREFIX,
-        setup.conditions.writers,
-        setup.conditions.value_bytes,
-        Until::Keys(keys),
-    )
-    .await?;
+    let filled = setup.write(primary, PREFIX, Until::Keys(keys)).await?;
     primary.client().await?.put(LAST, "", None).await?;
     eprintln!(
         "copy: a primary filled with {keys} keys in {:.1} s ({:.0}/s)",
@@ -75,11 +69,11 @@ async fn measure(
     let client = standby.client().await?;
     let wanted = setup.conditions.keys + 1;
     let mut count = 0;
-    if load::wait_for(&client, LAST, setup.copy_cap)
+    if load::wait_for(&client, LAST, COPIED_WITHIN)
         .await?
         .is_some()
     {
-        while count < wanted && started.elapsed() < setup.copy_cap {
+        while count < wanted && started.elapsed() < COPIED_WITHIN {
             count = load::count(&client, PREFIX).await?;
         }
     }
@@ -87,7 +81,7 @@ async fn measure(
     let took = started.elapsed();
     let usage = tool.usage()?;
     let keys = load::count(&client, PREFIX).await?;
-    if !complete && kind == Kind::Syncer {
+    if !complete && kind == Kind::Ordered {
         eprintln!("copy: the log of {}:\n{}", kind.name(), tool.log()?);
     }
     let copy = Copy {

@@ -1,4 +1,4 @@
-//! Writing as fast as the primary takes it.
+//! Writers of new keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +43,8 @@ pub(crate) enum Until {
     Keys(u64),
     /// After so much time.
     Time(Duration),
+    /// After the keys of so much time at so many a second.
+    Paced(Duration, u32),
 }
 
 /// Random bytes, so that nothing can be compressed away.
@@ -111,6 +113,11 @@ impl Writer {
             let go_on = match until {
                 Until::Keys(count) => number < count,
                 Until::Time(time) => started.elapsed() < time,
+                Until::Paced(time, rate) => {
+                    let due = Duration::from_secs(number) / rate;
+                    tokio::time::sleep_until((started + due).into()).await;
+                    due < time
+                }
             };
             if !go_on {
                 return Ok(keys);

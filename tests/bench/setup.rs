@@ -6,7 +6,9 @@ use anyhow::Result;
 
 use crate::args::Args;
 use crate::figures::Conditions;
-use crate::harness::{Binaries, Cluster, ClusterBuilder, Version};
+use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, seed};
+use crate::load::{self, Until, Written};
+use crate::tool::Kind;
 
 /// More entries than any phase makes.
 const LOG_ENTRIES: u64 = 100_000_000;
@@ -18,6 +20,8 @@ const QUOTA: [&str; 2] = ["--quota-backend-bytes", "8589934592"];
 pub(crate) enum Log {
     /// All, but from 3.6 on the first entry.
     Whole,
+    /// As much as etcd does by default.
+    Default,
     /// So little that a learner needs a snapshot.
     Cut,
 }
@@ -29,61 +33,73 @@ pub(crate) struct Setup {
     pub(crate) binaries: Binaries,
     pub(crate) conditions: Conditions,
     pub(crate) load_for: Duration,
-    /// How long a first copy may take.
-    pub(crate) copy_cap: Duration,
-    /// How long a tool may take to catch up after a load.
-    pub(crate) drain_cap: Duration,
-    /// How long each kind of transaction is tried.
-    pub(crate) ceiling_for: Duration,
 }
 
 impl Setup {
     pub(crate) async fn new(args: &Args) -> Result<Self> {
         let (version, binaries) = Version::choose(args.etcd.as_deref()).await?;
-        let pick = |full, quick| if args.quick { quick } else { full };
-        let load_seconds = args.seconds.unwrap_or(pick(10, 4));
-        let rounds = usize::try_from(pick(2, 1))?;
         Ok(Self {
             version,
             conditions: Conditions {
                 etcd: binaries.version.clone(),
                 processors: std::thread::available_parallelism().map_or(0, usize::from),
                 primary_members: usize::from(args.members),
-                keys: args.keys.unwrap_or(pick(100_000, 10_000)),
+                keys: args.keys,
                 value_bytes: args.value_bytes,
                 writers: args.writers.max(1),
-                fsync: args.fsync,
-                load_seconds,
-                rounds: args.rounds.unwrap_or(rounds),
+                fsync: !args.no_fsync,
+                load_seconds: args.seconds,
                 syncer_args: args.syncer_arg.clone(),
             },
             binaries,
-            load_for: Duration::from_secs(load_seconds),
-            copy_cap: Duration::from_secs(args.copy_seconds.unwrap_or(pick(60, 10))),
-            drain_cap: Duration::from_secs(pick(30, 8)),
-            ceiling_for: Duration::from_secs(pick(4, 2)),
+            load_for: Duration::from_secs(args.seconds),
         })
+    }
+
+    /// A new primary, and a standby of so many members that is seeded from it for etcd-syncer.
+    pub(crate) async fn pair(
+        &self,
+        kind: Kind,
+        log: Log,
+        members: usize,
+    ) -> Result<(Cluster, Cluster)> {
+        let start = |builder: ClusterBuilder| match kind == Kind::Secured {
+            true => builder.secured(Login::Certificates).start(),
+            false => builder.start(),
+        };
+        let starting = (self.primary(log), self.standby().members(members));
+        let (primary, mut standby) = tokio::try_join!(start(starting.0), start(starting.1))?;
+        if kind != Kind::Mirror {
+            primary.client().await?.put("probe/seed", "", None).await?;
+            let watch = (kind == Kind::Watch).then_some("--source=watch");
+            seed(&primary, &mut standby, watch.as_slice()).await?;
+        }
+        Ok((primary, standby))
+    }
+
+    pub(crate) async fn write(
+        &self,
+        cluster: &Cluster,
+        prefix: &'static str,
+        until: Until,
+    ) -> Result<Written> {
+        let (writers, bytes) = (self.conditions.writers, self.conditions.value_bytes);
+        load::write(&cluster.client_endpoints(), prefix, writers, bytes, until).await
     }
 
     /// A new primary.
     pub(crate) fn primary(&self, log: Log) -> ClusterBuilder {
-        let (between_snapshots, kept) = match log {
-            Log::Whole => (LOG_ENTRIES, LOG_ENTRIES),
-            Log::Cut => (1_000, 1_000),
+        let builder = self.standby().members(self.conditions.primary_members);
+        let builder = builder.extra_args(["--strict-reconfig-check=false"]);
+        let kept = match log {
+            Log::Default => return builder,
+            Log::Whole => LOG_ENTRIES,
+            Log::Cut => 1_000,
         };
-        let mut builder = Cluster::builder(self.version)
-            .members(self.conditions.primary_members)
-            .log_level("warn")
-            .extra_args(["--strict-reconfig-check=false"])
-            .extra_args(QUOTA)
-            .snapshot_count(between_snapshots);
-        if !self.conditions.fsync {
-            builder = builder.no_fsync();
+        match self.version == Version::V3_4 {
+            true => builder.snapshot_count(kept),
+            false => builder.snapshot_count(kept).catch_up_entries(kept),
         }
-        if self.version != Version::V3_4 {
-            builder = builder.catch_up_entries(kept);
-        }
-        builder
     }
 
     /// A new standby.
@@ -96,14 +112,4 @@ impl Setup {
         }
         builder
     }
-}
-
-/// Processor time that all members of a cluster have used so far, in seconds.
-///
-/// # Errors
-/// If one does not run.
-pub(crate) fn cpu(cluster: &mut Cluster) -> Result<f64> {
-    (0..cluster.size())
-        .map(|i| cluster.process(i)?.cpu_seconds())
-        .sum()
 }

@@ -1,54 +1,64 @@
-//! What is measured: this program, make-mirror, or nothing.
+//! What is measured: a mode of etcd-syncer, or make-mirror.
 
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 
-use crate::harness::{Cluster, Process, Source, Syncer};
+use crate::harness::{Cluster, Process, Source, Syncer, SyncerBuilder};
 use crate::setup::Setup;
 
-/// Which tool.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
-    None,
-    Syncer,
-    /// The same with `--revisions any`.
-    Any,
+    /// The learner with --standby-peer-urls.
+    Ordered,
     /// The same between clusters with TLS and auth.
     Secured,
-    /// The same with `--source watch`.
+    /// The learner with --revisions any.
+    Any,
+    /// The learner with default options.
+    ClientApi,
+    /// The watch source with --standby-peer-urls.
     Watch,
     Mirror,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::None,
-        Self::Syncer,
-        Self::Any,
-        Self::Secured,
-        Self::Watch,
-        Self::Mirror,
-    ];
-
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::None => "no tool",
-            Self::Syncer => "etcd-syncer",
-            Self::Any => "any revisions",
-            Self::Secured => "same with TLS",
-            Self::Watch => "same by watch",
-            Self::Mirror => "make-mirror",
+            Self::Ordered => "ordered writes",
+            Self::Secured => "ordered writes, TLS and auth",
+            Self::Any => "`--revisions any`",
+            Self::ClientApi => "client API only",
+            Self::Watch => "watch source, ordered writes",
+            Self::Mirror => "`etcdctl make-mirror`",
         }
     }
+}
+
+pub(crate) fn builder(
+    kind: Kind,
+    setup: &Setup,
+    primary: &Cluster,
+    standby: &Cluster,
+) -> Result<SyncerBuilder> {
+    let builder = Syncer::builder(primary, standby)?.default_replay_limit();
+    let builder = match kind {
+        Kind::Ordered | Kind::Secured => builder.args(standby.ordered_args()?),
+        Kind::Watch => builder
+            .source(Source::Watch)
+            .env("ETCD_SYNCER_WATCH_POLL_EVERY", "30s")
+            .args(standby.ordered_args()?),
+        Kind::Any => builder.args(["--revisions=any"]),
+        Kind::ClientApi | Kind::Mirror => builder,
+    };
+    Ok(builder.args(&setup.conditions.syncer_args))
 }
 
 /// A running tool; ends with its drop.
 #[derive(Debug)]
 pub(crate) enum Tool {
-    None,
     Syncer(Box<Syncer>),
     Mirror {
         process: Process,
@@ -64,13 +74,6 @@ pub(crate) struct Usage {
     pub(crate) peak_rss_bytes: u64,
 }
 
-/// What this program says of its batches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Batches {
-    pub(crate) written: u64,
-    pub(crate) largest_ops: u64,
-}
-
 impl Tool {
     /// Starts a tool between two clusters, without waiting for anything.
     ///
@@ -83,21 +86,12 @@ impl Tool {
         standby: &Cluster,
     ) -> Result<Self> {
         match kind {
-            Kind::None => Ok(Self::None),
-            Kind::Syncer | Kind::Any | Kind::Secured => {
-                let args = setup.conditions.syncer_args.iter().cloned();
-                let any = (kind == Kind::Any).then_some("--revisions=any");
-                let builder = Syncer::builder(primary, standby)?.args(args).args(any);
-                primary.add_learner(&builder.peer_url()).await?;
+            Kind::Ordered | Kind::Secured | Kind::Any | Kind::ClientApi | Kind::Watch => {
+                let builder = builder(kind, setup, primary, standby)?;
+                if kind != Kind::Watch {
+                    primary.add_learner(&builder.peer_url()).await?;
+                }
                 Ok(Self::Syncer(Box::new(builder.spawn()?)))
-            }
-            Kind::Watch => {
-                let builder = Syncer::builder(primary, standby)?
-                    .source(Source::Watch)
-                    .env("ETCD_SYNCER_WATCH_POLL_EVERY", "30s");
-                Ok(Self::Syncer(Box::new(
-                    builder.args(&setup.conditions.syncer_args).spawn()?,
-                )))
             }
             Kind::Mirror => {
                 let folder = tempfile::Builder::new()
@@ -119,7 +113,6 @@ impl Tool {
     /// If it has ended, with what it said.
     pub(crate) fn usage(&mut self) -> Result<Usage> {
         let (cpu, memory) = match self {
-            Self::None => return Ok(Usage::default()),
             Self::Syncer(syncer) => {
                 if let Some(status) = syncer.exit_status()? {
                     bail!("etcd-syncer ended with {status}:\n{}", syncer.log()?);
@@ -145,26 +138,18 @@ impl Tool {
     /// If the log can't be read.
     pub(crate) fn log(&self) -> Result<String> {
         match self {
-            Self::None => Ok(String::new()),
             Self::Syncer(syncer) => syncer.log(),
             Self::Mirror { process, .. } => Ok(process.log_ends()),
         }
     }
 
-    /// Batches so far; none for other tools.
-    ///
-    /// # Errors
-    /// If the status page can't be read.
-    pub(crate) async fn batches(&self) -> Result<Option<Batches>> {
+    /// Whether any revision was merged; none if the standby has revisions of its own.
+    pub(crate) async fn is_merged(&self) -> Result<Option<bool>> {
         let Self::Syncer(syncer) = self else {
             return Ok(None);
         };
-        let page = syncer.status().await?;
-        let number = |path: &str| page.pointer(path).and_then(|value| value.as_u64());
-        Ok(Some(Batches {
-            written: number("/batches/written").context("no batches")?,
-            largest_ops: number("/batches/largest/ops").context("no largest batch")?,
-        }))
+        let revision = syncer.status().await?["revision"].take();
+        Ok((revision["is_aligned"] == true).then(|| !revision["merged"].is_null()))
     }
 }
 

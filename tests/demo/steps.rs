@@ -111,12 +111,15 @@ async fn start_syncer(
     screen.say("\n3. Start etcd-syncer.");
     screen.say(format!(
         "   $ etcd-syncer run --stream={STREAM} \\\n       --primary-peer-urls={} \\\n       \
-         --listen-peer-url={url} --advertise-peer-url={url} \\\n       --standby-endpoints={}",
+         --listen-peer-url={url} --advertise-peer-url={url} \\\n       --standby-endpoints={} \\\n       \
+         --standby-peer-urls={}",
         primary.peer_urls().join(","),
         standby.client_endpoints().join(","),
+        standby.peer_urls().join(","),
         url = builder.peer_url(),
     ));
     let started = Instant::now();
+    let builder = builder.default_replay_limit().args(standby.ordered_args()?);
     let mut syncer = builder.spawn()?;
     syncer
         .wait_status("the stream begins", STREAMING_WITHIN, |page| {

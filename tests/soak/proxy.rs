@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,6 +28,8 @@ pub(super) enum Route {
     ToSyncer(usize),
     /// From this syncer to the standby's client ports.
     ToStandby(usize),
+    /// From the syncers to the standby's peer ports.
+    ToStandbyPeers,
 }
 
 /// As seen by the side that dials.
@@ -62,8 +64,9 @@ impl Proxies {
     /// A URL that leads to `url`.
     pub(super) async fn open(&mut self, route: Route, url: &str) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let proxy_url = format!("http://{}", listener.local_addr()?);
-        let target = url.trim_start_matches("http://").to_owned();
+        let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
+        let proxy_url = format!("{scheme}://{}", listener.local_addr()?);
+        let target = target.to_owned();
         let conditions = self.conditions.subscribe();
         self.listeners.spawn(async move {
             let mut connections = JoinSet::new();

@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Version};
+use crate::harness::{Cluster, Version, Wanted};
 use crate::program::Program;
 
 pub(super) const JUDGE: &str = "clients/judge";
@@ -44,9 +44,24 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) async fn connect(primary: &Cluster, version: Version) -> Result<Self> {
+    /// With TLS the clients log in to both clusters as root, by a certificate of the primary's CA.
+    /// The standby accepts it from its next start on.
+    pub(crate) async fn connect(
+        primary: &Cluster,
+        standby: &mut Cluster,
+        version: Version,
+    ) -> Result<Self> {
+        let mut args = vec![primary.client_address(0)?];
+        if let Some((ours, theirs)) = primary.security().zip(standby.security()) {
+            let both = format!("{}.both", theirs.ca_file());
+            std::fs::write(&both, format!("{}{}", ours.ca.pem(), theirs.ca.pem()))?;
+            let root = ours.issue_like(&Wanted::new("root", &[]), "judge")?;
+            standby.add_arg(&format!("--trusted-ca-file={both}"));
+            args.push(both);
+            args.extend([root.cert, root.key].map(|file| file.display().to_string()));
+        }
         Ok(Self {
-            program: Program::start(JUDGE, &[primary.client_address(0)?]).await?,
+            program: Program::start(JUDGE, &args).await?,
             version,
             has_merged: false,
             is_compacted: false,

@@ -12,7 +12,9 @@ use serde_json::Value;
 
 pub(crate) use self::clients::Clients;
 use self::clients::{JUDGE, Verdict};
-use crate::harness::{Cluster, Syncer, Version, attach, attach_seeded, eventually, report};
+use crate::harness::{
+    Cluster, Login, Syncer, Version, attach_within, eventually, primary_args, report, seed,
+};
 use crate::program::go;
 
 /// The default of `ETCD_SYNCER_TEST_MOVES`.
@@ -48,17 +50,37 @@ struct Pair {
     standby: Cluster,
 }
 
+fn ordered_args(standby: &Cluster) -> Result<Vec<String>> {
+    standby
+        .security()
+        .map_or(Ok(Vec::new()), |_| standby.ordered_args())
+}
+
+/// With the default `--exact-replay-max`.
+async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
+    let builder = Syncer::builder(primary, standby)?.default_replay_limit();
+    Ok(
+        attach_within(primary, builder.args(ordered_args(standby)?), SOON)
+            .await?
+            .0,
+    )
+}
+
 impl Pair {
+    /// A seeded pair has TLS, auth and ordered writes.
     async fn start(version: Version, is_seeded: bool) -> Result<Self> {
-        let cluster = || Cluster::builder(version).no_fsync().start();
-        let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
-        let mut clients = Clients::connect(&primary, version).await?;
-        let syncer = if is_seeded {
-            primary.client().await?.put("first", "", None).await?;
-            attach_seeded(&primary, &mut standby).await?
-        } else {
-            attach(&primary, &standby, &[]).await?
+        let cluster = || match is_seeded {
+            true => Cluster::builder(version).secured(Login::Certificates),
+            false => Cluster::builder(version),
         };
+        let (primary, standby) = (cluster().no_fsync(), cluster().no_fsync());
+        let (primary, mut standby) = tokio::try_join!(primary.start(), standby.start())?;
+        let mut clients = Clients::connect(&primary, &mut standby, version).await?;
+        if is_seeded {
+            primary.client().await?.put("first", "", None).await?;
+            seed(&primary, &mut standby, &[]).await?;
+        }
+        let syncer = Box::pin(attach(&primary, &standby)).await?;
         clients.begin().await?;
         Ok(Self {
             clients,
@@ -71,9 +93,9 @@ impl Pair {
     }
 
     async fn run(&self, verb: &str, args: &[&str]) -> Result<Value> {
-        let urls = self.primary.client_endpoints().join(",");
-        let args = [&["--yes", "--primary-endpoints", &urls], args].concat();
-        report(verb, &self.standby, &args).await
+        let more = [primary_args(&self.primary)?, ordered_args(&self.standby)?].concat();
+        let more = Vec::from_iter(more.iter().map(String::as_str));
+        report(verb, &self.standby, &[&["--yes"], args, &more].concat()).await
     }
 
     /// Makes the old primary the standby, under load.
@@ -86,7 +108,7 @@ impl Pair {
         self.run("switch", &["--back", &dir]).await?;
         let next = match self.reverse.take() {
             Some(mut syncer) => syncer.respawn().map(|()| syncer)?,
-            None => attach(&self.primary, &self.standby, &[]).await?,
+            None => Box::pin(attach(&self.primary, &self.standby)).await?,
         };
         self.reverse = Some(std::mem::replace(&mut self.syncer, next));
         Ok(())

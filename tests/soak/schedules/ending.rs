@@ -9,7 +9,7 @@ use super::history::History;
 use super::monitor::keys_at;
 use super::plan::Ending;
 use super::stage::{PATIENCE, Stage};
-use crate::harness::{Stored, eventually, report};
+use crate::harness::{Stored, eventually, primary_args, report};
 
 impl Stage {
     pub(super) async fn end(&mut self, ending: Ending) -> Result<()> {
@@ -42,8 +42,11 @@ impl Stage {
 
     /// Repeats the command: a standby that is still recovering may be refused.
     async fn open(&self, verb: &str) -> Result<Value> {
-        let endpoints = self.primary.client_endpoints().join(",");
-        let args = ["--yes", "--primary-endpoints", &endpoints];
+        let mut args = primary_args(&self.primary)?;
+        if self.setup.is_ordered {
+            args.extend(self.standby.ordered_args()?);
+        }
+        let args = Vec::from_iter(args.iter().map(String::as_str).chain(["--yes"]));
         eventually("the standby is open", PATIENCE, async || {
             let opened = report(verb, &self.standby, &args).await;
             opened.inspect_err(|error| {

@@ -24,6 +24,11 @@ impl Stage {
                 let next = (self.cluster(side).leader().await? + 1) % self.setup.members(side);
                 self.cluster(side).move_leader(next).await?;
             }
+            Fault::KillStandbyLeader => {
+                let leader = self.standby.leader().await?;
+                self.standby.kill(leader)?;
+                self.killed_leader = Some(leader);
+            }
             Fault::ExtraMember(side) => self.add_leader(side).await?,
             Fault::ReplaceLearner => {
                 self.syncers.iter_mut().try_for_each(kill)?;
@@ -51,6 +56,10 @@ impl Stage {
             Fault::Stop(Process::Syncer(number)) => self.syncers[number].resume()?,
             Fault::Kill(Process::Member(side, member)) => self.cluster(side).spawn(member)?,
             Fault::Stop(Process::Member(side, member)) => self.cluster(side).resume(member)?,
+            Fault::KillStandbyLeader => {
+                let killed = self.killed_leader.take().context("no leader was killed")?;
+                self.standby.spawn(killed)?;
+            }
             Fault::ExtraMember(side) => {
                 self.wait_for_clusters().await?;
                 let cluster = self.cluster(side);

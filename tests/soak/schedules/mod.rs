@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
-use crate::harness::Version;
+use crate::harness::{Version, on};
 
 /// The default of `ETCD_SYNCER_TEST_MINUTES`.
 const MINUTES: u64 = 3;
@@ -68,6 +68,15 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
         }
         stage.check_tasks()?;
     }
+    for syncer in &stage.syncers {
+        // One that has just restarted has no status yet, and nothing to count.
+        if let Ok(status) = syncer.status().await {
+            let proposed = status["ordered_writes"]["proposed"].as_u64().unwrap_or(0);
+            stage
+                .tally
+                .add("proposals since the last start", usize::try_from(proposed)?);
+        }
+    }
     Box::pin(stage.end(schedule.ending)).await
 }
 
@@ -76,6 +85,8 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
     let played = Box::pin(play_rounds(&mut stage, schedule)).await;
     for syncer in &mut stage.syncers {
         host::kill(syncer)?;
+        let fallbacks = syncer.log()?.matches("falling back").count();
+        tally.add("fallbacks to the client API", fallbacks);
         tally.add("snapshots installed", syncer.installations()?.len());
         let merges = syncer.log()?.matches("revisions are merged").count();
         tally.add("merges", merges);
@@ -92,14 +103,14 @@ fn setting(name: &str) -> Result<Option<u64>> {
     number.with_context(|| format!("{name} is not a number"))
 }
 
-async fn play_seeds(version: Version) -> Result<()> {
+async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     let replayed = setting("ETCD_SYNCER_TEST_SEED")?;
     let minutes = setting("ETCD_SYNCER_TEST_MINUTES")?.unwrap_or(MINUTES);
     host::faketime_library()?;
     let (started, tally, mut failed) = (Instant::now(), Tally::default(), Vec::new());
     loop {
         let seed = replayed.unwrap_or_else(|| fastrand::u32(..).into());
-        let schedule = Schedule::draw(seed);
+        let schedule = draw(seed);
         println!(
             "etcd {version}: {:?}, {:?}",
             schedule.setup, schedule.ending
@@ -121,22 +132,30 @@ async fn play_seeds(version: Version) -> Result<()> {
 
 #[tokio::test]
 async fn on_3_4() -> Result<()> {
-    play_seeds(Version::V3_4).await
+    play_seeds(Version::V3_4, Schedule::draw).await
 }
 
 #[tokio::test]
 async fn on_3_5() -> Result<()> {
-    play_seeds(Version::V3_5).await
+    play_seeds(Version::V3_5, Schedule::draw).await
 }
 
 #[tokio::test]
 async fn on_3_6() -> Result<()> {
-    play_seeds(Version::V3_6).await
+    play_seeds(Version::V3_6, Schedule::draw).await
 }
 
 #[tokio::test]
 async fn on_3_7() -> Result<()> {
-    play_seeds(Version::V3_7).await
+    play_seeds(Version::V3_7, Schedule::draw).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_ordered_writes() -> Result<()> {
+    on(&Version::ALL, async |version| {
+        play_seeds(version, Schedule::draw_ordered).await
+    })
+    .await
 }
 
 /// A voter that joins lists the learner as a voter until it has caught up. A syncer that believes
@@ -159,6 +178,7 @@ async fn the_learner_stays_while_voters_join() -> Result<()> {
             has_proof: true,
             is_aligned: true,
             exact_replay_max: "30s",
+            is_ordered: false,
         },
         rounds: (0..4).map(round).collect(),
         ending: Ending::Switch,

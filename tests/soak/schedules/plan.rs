@@ -32,6 +32,8 @@ pub(super) enum Fault {
     Stop(Process),
     /// To the next member.
     MoveLeader(Side),
+    /// SIGKILL for the standby's leader, whichever member that is.
+    KillStandbyLeader,
     /// A voter is added and made the leader. Healing removes it.
     ExtraMember(Side),
     /// The learner is removed, and added with a new id.
@@ -58,6 +60,7 @@ impl Fault {
             Process::Member(side, _) => format!("{side:?}"),
         };
         match self {
+            Self::Link(Route::ToStandbyPeers, ..) => "Link(ToStandbyPeers)".to_owned(),
             Self::Link(_, direction, Condition::Delayed(_)) => format!("Delayed({direction:?})"),
             Self::Link(_, direction, condition) => format!("{condition:?}({direction:?})"),
             Self::Kill(process) => format!("Kill({})", name(process)),
@@ -66,6 +69,7 @@ impl Fault {
             Self::Clock(..) => "Clock".to_owned(),
             Self::Burst(_) => "Burst".to_owned(),
             Self::MoveLeader(_)
+            | Self::KillStandbyLeader
             | Self::ExtraMember(_)
             | Self::ReplaceLearner
             | Self::Upgrade(_)
@@ -87,13 +91,20 @@ impl Fault {
             | Self::DiskFull(_)
             | Self::Clock(..) => 1,
             Self::MoveLeader(_) | Self::Upgrade(_) | Self::Burst(_) | Self::Compact => 2,
-            Self::Quota(_) => 3,
+            Self::Quota(_) | Self::KillStandbyLeader => 3,
         }
     }
 
     fn excludes(self, other: Self) -> bool {
         match (self, other) {
             (Self::Kill(a) | Self::Stop(a), Self::Kill(b) | Self::Stop(b)) => a == b,
+            (Self::KillStandbyLeader, other) | (other, Self::KillStandbyLeader) => matches!(
+                other,
+                Self::KillStandbyLeader
+                    | Self::Quota(Side::Standby)
+                    | Self::Kill(Process::Member(Side::Standby, _))
+                    | Self::Stop(Process::Member(Side::Standby, _))
+            ),
             _ => self == other,
         }
     }
@@ -111,6 +122,8 @@ pub(super) struct Setup {
     pub(super) has_proof: bool,
     pub(super) is_aligned: bool,
     pub(super) exact_replay_max: &'static str,
+    /// Ordered writes, TLS and auth, and enough load that chains are always in flight.
+    pub(super) is_ordered: bool,
 }
 
 /// Faults that are injected in order, and healed in reverse.
@@ -154,9 +167,28 @@ impl Schedule {
             cuts_log: rng.bool(),
             has_proof: rng.u8(..4) > 0,
             is_aligned: rng.u8(..8) > 0,
-            exact_replay_max: pick(rng, ["0s", "1s", "30s", "30s"]),
+            exact_replay_max: pick(rng, ["0s", "auto", "30s", "30s"]),
+            is_ordered: false,
         };
-        let mut rounds: Vec<_> = (0..ROUNDS).map(|_| setup.round(rng)).collect();
+        Self::of(setup, ROUNDS, rng)
+    }
+
+    /// The primary has one member: with TLS a proxy cannot tell its voters from the syncers.
+    pub(super) fn draw_ordered(seed: u64) -> Self {
+        let rng = &mut Rng::with_seed(seed);
+        let setup = Setup {
+            primary_members: 1,
+            standby_members: 3,
+            is_aligned: true,
+            exact_replay_max: pick(rng, ["auto", "30s", "30s"]),
+            is_ordered: true,
+            ..Self::draw(seed).setup
+        };
+        Self::of(setup, ROUNDS / 2, rng)
+    }
+
+    fn of(setup: Setup, rounds: usize, rng: &mut Rng) -> Self {
+        let mut rounds: Vec<_> = (0..rounds).map(|_| setup.round(rng)).collect();
         if rng.bool() {
             rounds.push(setup.backlog(rng));
         }
@@ -213,10 +245,22 @@ impl Setup {
         let syncer = rng.usize(..self.syncers);
         let member = Process::Member(side, rng.usize(..self.members(side)));
         let process = pick(rng, [Process::Syncer(syncer), member]);
+        if self.is_ordered && rng.bool() {
+            let link = Self::disturbed(rng, Route::ToStandbyPeers);
+            return pick(
+                rng,
+                [
+                    link,
+                    Fault::KillStandbyLeader,
+                    Fault::MoveLeader(Side::Standby),
+                ],
+            );
+        }
         match rng.u8(..100) {
             0..14 => Fault::Kill(process),
             14..26 => Fault::Stop(process),
             26..36 if self.members(side) > 1 => Fault::MoveLeader(side),
+            36..40 if self.is_ordered => Fault::ExtraMember(Side::Standby),
             36..40 => Fault::ExtraMember(side),
             40..42 => Fault::ReplaceLearner,
             42..45 => Fault::Upgrade(side),
@@ -237,6 +281,10 @@ impl Setup {
             4..7 => Route::ToPrimaryPeers,
             _ => Route::ToStandby(syncer),
         };
+        Self::disturbed(rng, route)
+    }
+
+    fn disturbed(rng: &mut Rng, route: Route) -> Fault {
         let delayed = Condition::Delayed(Duration::from_millis(rng.u64(20..1_500)));
         Fault::Link(
             route,

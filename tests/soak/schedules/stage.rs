@@ -15,14 +15,14 @@ use super::host::Host;
 use super::monitor::{Monitor, checkpoint};
 use super::plan::{Schedule, Setup, Side};
 use crate::harness::{
-    Cluster, Counters, Fatal, STREAM, Syncer, Version, Workload, eventually, http_get,
+    Cluster, Counters, Fatal, Login, Syncer, Version, Workload, eventually, http_get, seed,
 };
 use crate::judge::Clients;
 use crate::proxy::{Proxies, Route};
 
 /// For any recovery, on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
-/// Each of two clients rests so long after a request.
+/// Each client rests so long after a request.
 const CLIENT_PAUSE: Duration = Duration::from_millis(90);
 /// Entries that etcd 3.4 always keeps behind a snapshot.
 const KEPT_BY_3_4: usize = 5_000;
@@ -40,6 +40,7 @@ pub(super) struct Stage {
     pub(super) version: Version,
     pub(super) setup: Setup,
     pub(super) learner: u64,
+    pub(super) killed_leader: Option<usize>,
     pub(super) primary_history: History,
     standby_history: History,
     /// The revision up to which the histories were compared.
@@ -59,7 +60,10 @@ impl Stage {
     pub(super) async fn start(version: Version, schedule: &Schedule, tally: Tally) -> Result<Self> {
         let setup = schedule.setup;
         let [mut primary, standby] = [Side::Primary, Side::Standby].map(|side| {
-            let cluster = Cluster::builder(version).members(setup.members(side));
+            let mut cluster = Cluster::builder(version).members(setup.members(side));
+            if setup.is_ordered {
+                cluster = cluster.secured(Login::Certificates);
+            }
             cluster
                 .no_fsync()
                 .extra_args(["--strict-reconfig-check=false"])
@@ -70,10 +74,10 @@ impl Stage {
                 primary = primary.catch_up_entries(50);
             }
         }
-        let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
+        let (primary, mut standby) = tokio::try_join!(primary.start(), standby.start())?;
         let mut stage = Self {
             clients: JoinSet::new(),
-            recorders: Clients::connect(&primary, version).await?,
+            recorders: Clients::connect(&primary, &mut standby, version).await?,
             monitors: JoinSet::new(),
             syncers: Vec::new(),
             hosts: Vec::new(),
@@ -83,19 +87,21 @@ impl Stage {
             version,
             setup,
             learner: 0,
+            killed_leader: None,
             primary_history: History::default(),
             standby_history: History::default(),
             compared: 0,
             equal_at: Arc::default(),
             tally,
         };
-        let load = workload(setup.seed).clients(2).operations(usize::MAX);
+        let load = workload(setup.seed).clients(if setup.is_ordered { 32 } else { 2 });
+        let load = load.operations(usize::MAX);
         let load = load
             .pause(CLIENT_PAUSE)
             .run_on(stage.primary.client_endpoints());
         stage.clients.spawn(load);
         stage.recorders.begin().await?;
-        stage.seed_standby().await?;
+        seed(&stage.primary, &mut stage.standby, &[]).await?;
         if setup.cuts_log && version == Version::V3_4 && setup.primary_members == 1 {
             // No round is long enough for a snapshot on 3.4, so the stream begins with one.
             let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
@@ -103,23 +109,6 @@ impl Stage {
         }
         stage.start_syncers().await?;
         Ok(stage)
-    }
-
-    async fn seed_standby(&mut self) -> Result<()> {
-        let folder = TempDir::new()?;
-        let file = folder.path().join("seed.db");
-        let endpoints = self.primary.client_endpoints().join(",");
-        let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
-        seed.args([
-            "seed",
-            "--stream",
-            STREAM,
-            "--primary-endpoints",
-            &endpoints,
-        ]);
-        let output = seed.arg(&file).kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{output:?}");
-        self.standby.restore(&file).await
     }
 
     async fn start_syncers(&mut self) -> Result<()> {
@@ -139,6 +128,14 @@ impl Stage {
                 .open_all(Route::ToPrimaryClients, &urls)
                 .await?;
             args.push(format!("--primary-endpoints={}", urls.join(",")));
+            if let Some(security) = self.primary.security() {
+                args.extend(security.primary_args()?);
+            }
+        }
+        if self.setup.is_ordered {
+            let urls = self.standby.peer_urls();
+            let urls = self.proxies.open_all(Route::ToStandbyPeers, &urls).await?;
+            args.extend(self.standby.ordered_args_via(&urls)?);
         }
         for number in 0..self.setup.syncers {
             let host = Host::new()?;

@@ -3,7 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
+	"os"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,8 +20,30 @@ const (
 	endKey = keyPrefix + "end"
 )
 
+// tlsConfig is nil unless the clusters use TLS.
+var tlsConfig *tls.Config
+
+func loadTLS(caFile, certFile, keyFile string) (*tls.Config, error) {
+	certificate, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if err != nil {
+		return nil, err
+	}
+	authorities, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(authorities) {
+		return nil, fmt.Errorf("%s has no certificate", caFile)
+	}
+	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{certificate}}, nil
+}
+
 func connect(address string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: []string{address}, Logger: zap.NewNop()})
+	if tlsConfig != nil {
+		address = "https://" + address
+	}
+	return clientv3.New(clientv3.Config{Endpoints: []string{address}, TLS: tlsConfig, Logger: zap.NewNop()})
 }
 
 func eventOf(kv *mvccpb.KeyValue) event {

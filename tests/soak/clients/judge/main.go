@@ -1,7 +1,7 @@
 // Judge runs clients that record their requests and watches while they are moved between clusters,
 // and checks the record for lost writes, stale reads, and missed or repeated events.
 //
-//	judge PRIMARY
+//	judge PRIMARY [CA CERT KEY]
 //
 // takes these lines on stdin, in this order for each move, and answers each with one line of JSON:
 //
@@ -27,8 +27,13 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: judge PRIMARY")
+	if len(os.Args) == 5 {
+		var err error
+		if tlsConfig, err = loadTLS(os.Args[2], os.Args[3], os.Args[4]); err != nil {
+			log.Fatal(err)
+		}
+	} else if len(os.Args) != 2 {
+		log.Fatal("usage: judge PRIMARY [CA CERT KEY]")
 	}
 	session, err := newSession(os.Args[1])
 	if err != nil {
