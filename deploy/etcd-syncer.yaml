@@ -17,6 +17,16 @@ standby-endpoints:
   - http://10.1.0.2:2379
   - http://10.1.0.3:2379
 
+# Peer URLs of all members of the standby, for ordered writes. Without them, revisions are merged
+# when the primary takes more than about 1,000 writes a second.
+standby-peer-urls:
+  - http://10.1.0.1:2380
+  - http://10.1.0.2:2380
+  - http://10.1.0.3:2380
+#standby-peer-trusted-ca-file: /etc/etcd-syncer/standby-peer-ca.crt
+#standby-peer-cert-file: /etc/etcd-syncer/standby-peer.crt
+#standby-peer-key-file: /etc/etcd-syncer/standby-peer.key
+
 # Client URLs of the primary's members, whose revision is compared with the standby's all the time.
 primary-endpoints:
   - http://10.0.0.1:2379
@@ -63,7 +73,8 @@ compaction: follow
 revisions: same
 
 # How long it may need to catch up one revision at a time, before the rest is merged.
-exact-replay-max: 30s
+# auto is one second, or a fifth of the outage that caused the backlog.
+exact-replay-max: auto
 
 # How often the standby's keys are compared with what they should be, and mended; 0s for never.
 check-every: 1h

@@ -234,6 +234,22 @@ tests:
               summary: Losing db1 stops replication, as all replicas run there.
               runbook: replicas-together.md
 
+  - name: ordered writes fall back for longer than an election
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_ordered_writes_fallback{job="election"}
+        values: 0x17 1x3
+      - series: etcd_syncer_ordered_writes_fallback{job="firewall"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: EtcdSyncerOrderedWritesFallback
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: firewall}
+            exp_annotations:
+              summary: The standby's peer port is not used, so revisions are merged under load.
+              runbook: ordered-writes-fallback.md
+
   - name: deletions from ZooKeeper are held back
     interval: 1m
     input_series:

@@ -128,6 +128,15 @@ spec:
             summary: Losing {{ $labels.node }} stops replication, as all replicas run there.
             runbook: replicas-together.md
 
+        - alert: EtcdSyncerOrderedWritesFallback
+          expr: max by (namespace, job) (etcd_syncer_ordered_writes_fallback) == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The standby's peer port is not used, so revisions are merged under load.
+            runbook: ordered-writes-fallback.md
+
         - alert: EtcdSyncerDeletionsHeld
           expr: max by (namespace, job) (etcd_syncer_zookeeper_holding - etcd_syncer_zookeeper_other_tree) == 1
           labels:

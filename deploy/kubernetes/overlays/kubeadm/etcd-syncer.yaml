@@ -15,3 +15,7 @@ standby-endpoints: https://10.1.0.1:2379
 standby-cacert: /etc/kubernetes/pki/etcd/ca.crt
 standby-cert: /etc/kubernetes/pki/etcd/healthcheck-client.crt
 standby-key: /etc/kubernetes/pki/etcd/healthcheck-client.key
+standby-peer-urls: https://10.1.0.1:2380
+standby-peer-trusted-ca-file: /etc/kubernetes/pki/etcd/ca.crt
+standby-peer-cert-file: /etc/kubernetes/pki/etcd/peer.crt
+standby-peer-key-file: /etc/kubernetes/pki/etcd/peer.key
