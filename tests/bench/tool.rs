@@ -159,12 +159,8 @@ fn mirror(
     standby: &Cluster,
     folder: &tempfile::TempDir,
 ) -> Result<Process> {
-    // It wants HOST:PORT, and takes several separated by commas.
-    let to: Vec<String> = standby
-        .client_endpoints()
-        .iter()
-        .map(|url| url.trim_start_matches("http://").to_owned())
-        .collect();
+    // It takes one destination, as HOST:PORT.
+    let to = standby.client_address(0)?;
     let mut command = Command::new(&setup.binaries.etcdctl);
     command
         .arg(format!(
@@ -172,7 +168,7 @@ fn mirror(
             primary.client_endpoints().join(",")
         ))
         .args(["make-mirror", "--no-dest-prefix=true"])
-        .arg(to.join(","))
+        .arg(to)
         .env("ETCDCTL_API", "3")
         .env_remove("ETCDCTL_ENDPOINTS");
     Process::spawn("make-mirror", command, &folder.path().join("log"))
