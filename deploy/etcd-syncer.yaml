@@ -82,5 +82,9 @@ check-every: 1h
 # When the primary was restored from a backup: stop, or make the standby the copy of its new history.
 on-new-history: halt
 
+# A shell command that promote and switch run when the standby opens, to move the clients.
+# on-open: /usr/local/bin/move-etcd-clients
+# on-open-timeout: 30s
+
 # Records the log as it comes, values included, for `etcd-syncer replay`.
 # capture: /var/lib/etcd-syncer/captured

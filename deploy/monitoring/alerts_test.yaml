@@ -22,6 +22,46 @@ tests:
               summary: Losing the primary now would lose writes, as the standby is not proven to follow it.
               runbook: not-in-sync.md
 
+  - name: after a promotion, clients stay behind and the old primary is thawed twice
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_in_sync{job="orders"}
+        values: 0x60
+      - series: etcd_syncer_phase{job="orders", phase="promoted"}
+        values: 1x60
+      - series: etcd_syncer_leases_left_behind{job="orders"}
+        values: 3x5 0x54
+      - series: etcd_syncer_old_primary_freezes_total{job="orders"}
+        values: 0x10 1x49
+      - series: etcd_syncer_split_brain{job="orders"}
+        values: 0x40 1x19
+    alert_rule_test:
+      - alertname: EtcdSyncerNotInSync
+        eval_time: 20m
+      - alertname: EtcdSyncerClientsLeftBehind
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: orders}
+            exp_annotations:
+              summary: Clients still renew 3 leases on the old primary.
+              runbook: clients-left-behind.md
+      - alertname: EtcdSyncerClientsLeftBehind
+        eval_time: 8m
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 8m
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 12m
+        exp_alerts: &split-brain
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations:
+              summary: The old primary accepts writes, or did so until it was frozen again.
+              runbook: split-brain.md
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 35m
+      - alertname: EtcdSyncerSplitBrain
+        eval_time: 45m
+        exp_alerts: *split-brain
+
   - name: it streams, then it has halted
     interval: 1m
     input_series:

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::parse::Sources;
 use super::report;
-use crate::config::{self, OptionOrigin, RunArgs, Setting};
+use crate::config::{self, HookArgs, OptionOrigin, RunArgs, Setting};
 use crate::exit::{Exit, Fatal};
 
 /// Options of `config`.
@@ -15,6 +15,8 @@ pub(super) struct Args {
     json: bool,
     #[command(flatten)]
     run: RunArgs,
+    #[command(flatten)]
+    hook: HookArgs,
 }
 
 #[derive(serde::Serialize)]
@@ -26,10 +28,13 @@ struct Report {
 /// Settings that `run` would refuse are printed too: they help to find the mistake.
 pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
     let program = super::command();
-    let run = program.find_subcommand("run").cloned().unwrap_or_default();
+    let all = program
+        .find_subcommand("config")
+        .cloned()
+        .unwrap_or_default();
     let checked = args.run.check();
     let report = Report {
-        settings: config::settings(&run, &sources.matches, &sources.file, checked.as_ref().ok()),
+        settings: config::settings(&all, &sources.matches, &sources.file, checked.as_ref().ok()),
         ignored_variables: config::unknown_variables(&program),
     };
     if args.json {

@@ -42,7 +42,8 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
         && let Some((verb, given)) = matches.subcommand()
     {
         let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
-        file = File::read(path, &find("run"))?;
+        // `config` has every option that the file may set.
+        file = File::read(path, &find("config"))?;
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
         // Flags and variables were good, so an error now comes from the file.

@@ -7,16 +7,18 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::text::{describe, describe_missing, print};
+use self::text::{describe, describe_missing, print, print_old_primary};
 use super::ask::confirm;
 use super::report::{self, unwritten};
 use crate::client::aloud;
-use crate::config::{self, PrimaryArgs, StandbyArgs, StreamName};
+use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::DrillSite;
 use crate::switchover::steps::Done;
-use crate::switchover::{self, Assessment, Caveat, Clusters, Course, Forecast, Remains};
+use crate::switchover::{
+    self, Assessment, Caveat, Clusters, Course, Forecast, Handover, Presence, Remains,
+};
 
 /// What both need to know.
 #[derive(Debug, clap::Args)]
@@ -39,13 +41,13 @@ struct Common {
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    hook: HookArgs,
 }
 
 /// Options of `promote`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Promote {
-    #[command(flatten)]
-    common: Common,
     /// Promote though the primary takes writes; what is written there from now on is lost.
     #[arg(long)]
     force: bool,
@@ -61,13 +63,17 @@ pub(super) struct Promote {
     /// not possible any more.
     #[arg(long, conflicts_with = "abort")]
     forget: bool,
+    /// Freeze the old primary if it accepts writes, now or when it returns. The later part is done
+    /// by a running etcd-syncer, whose --primary-user needs role root. Can be added afterwards.
+    #[arg(long, conflicts_with_all = ["abort", "forget"])]
+    fence_primary: bool,
+    #[command(flatten)]
+    common: Common,
 }
 
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Switch {
-    #[command(flatten)]
-    common: Common,
     /// After a switch-over or a promotion: make the old primary (--standby-endpoints) the standby
     /// of the cluster that took its place (--primary-endpoints), by writing what differs. What only
     /// the old primary has is listed and saved first.
@@ -81,6 +87,8 @@ pub(super) struct Switch {
     /// their leases last.
     #[arg(long, value_name = "TIME", value_parser = config::period)]
     hold: Option<Duration>,
+    #[command(flatten)]
+    common: Common,
 }
 
 /// Options of `drill`.
@@ -103,11 +111,8 @@ pub(super) struct Drill {
 
 pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     let options = Clusters {
-        standby: args.standby.check()?,
-        stream: args.stream.name,
-        primary: None,
-        remains: Remains::default(),
         force: true,
+        ..Clusters::of_standby(args.standby.check()?, args.stream.name)
     };
     let place = DrillSite {
         programs: args.etcd_dir,
@@ -134,37 +139,43 @@ pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
     if args.forget {
         return forget(&args.common);
     }
-    let remains = Remains {
-        data_dirs: args.data_dir,
-        accepts_loss: args.accept_loss,
+    let mut options = Clusters {
+        remains: Remains {
+            data_dirs: args.data_dir,
+            accepts_loss: args.accept_loss,
+        },
+        force: args.force,
+        ..options(&args.common)?
     };
-    run(&args.common, remains, args.force, false)
+    options.handover.fences_primary = args.fence_primary;
+    run(&args.common, options, Move::Failover)
 }
 
 pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
     if args.back {
         return back::main(args.common, args.dir);
     }
-    let common = &args.common;
-    let exit = run(common, Remains::default(), true, true)?;
-    if let Some(time) = args.hold.filter(|_| !common.dry_run && !common.abort) {
-        hold(common, time)?;
-    }
-    Ok(exit)
+    let options = Clusters {
+        force: true,
+        ..options(&args.common)?
+    };
+    run(&args.common, options, Move::Switchover { hold: args.hold })
 }
 
-fn options(args: &Common, remains: Remains, force: bool) -> Result<Clusters, Fatal> {
+fn options(args: &Common) -> Result<Clusters, Fatal> {
+    let standby = args.standby.clone().check()?;
     Ok(Clusters {
-        standby: args.standby.clone().check()?,
-        stream: args.stream.name.clone(),
         primary: args.primary.clone().check(args.standby.min_version())?,
-        remains,
-        force,
+        handover: Handover {
+            on_open: args.hook.hook(),
+            fences_primary: false,
+        },
+        ..Clusters::of_standby(standby, args.stream.name.clone())
     })
 }
 
 fn forget(args: &Common) -> Result<Exit, Fatal> {
-    let options = options(args, Remains::default(), false)?;
+    let options = options(args)?;
     if args.dry_run {
         let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
         writeln!(io::stderr(), "ready    {what}").map_err(unwritten)?;
@@ -179,19 +190,24 @@ fn forget(args: &Common) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-fn hold(args: &Common, time: Duration) -> Result<(), Fatal> {
-    let options = options(args, Remains::default(), false)?;
+async fn hold(options: &Clusters, time: Duration) -> Result<(), Fatal> {
     let mut err = io::stderr();
     // The terminal may be gone; the work goes on.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
-    let left = super::runtime()?.block_on(switchover::hold_leases(&options, time))?;
+    let left = switchover::hold_leases(options, time).await?;
     let _gone = writeln!(err, "left {} to the clients", counted(left, "lease"));
     Ok(())
 }
 
-fn run(args: &Common, remains: Remains, force: bool, is_planned: bool) -> Result<Exit, Fatal> {
-    let mut options = options(args, remains, force)?;
+#[derive(Clone, Copy)]
+enum Move {
+    Failover,
+    Switchover { hold: Option<Duration> },
+}
+
+fn run(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
+    let is_planned = matches!(kind, Move::Switchover { .. });
     let runtime = super::runtime()?;
     runtime.block_on(aloud("asking both clusters", options.find_members()));
     let mut err = io::stderr();
@@ -217,20 +233,49 @@ fn run(args: &Common, remains: Remains, force: bool, is_planned: bool) -> Result
         if args.json {
             report::print_json(&forecast)?;
         }
-        let verdict = "nothing was changed, and nothing is in the way";
+        let verdict = match forecast.is_primary_checked || known.promotion.is_some() {
+            true => "nothing was changed, and nothing is in the way",
+            false => "nothing was changed. Make sure that the primary is stopped",
+        };
         writeln!(err, "ready    {verdict}").map_err(unwritten)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
         confirm("Promote this standby?", "not promoted: nothing was changed")?;
     }
-    let report = if is_planned {
-        runtime.block_on(switchover::switch(&options, &known, course, show))?
-    } else {
-        runtime.block_on(switchover::promote(&options, &known, show))?
+    let presence = runtime.block_on(aloud("contacting the standby", Presence::begin(&options)));
+    let moved = runtime.block_on(Box::pin(execute(args, &options, &known, (kind, course))));
+    runtime.block_on(presence.end());
+    moved
+}
+
+async fn execute(
+    args: &Common,
+    options: &Clusters,
+    known: &Assessment,
+    (kind, course): (Move, Course),
+) -> Result<Exit, Fatal> {
+    let report = match kind {
+        Move::Failover => Box::pin(switchover::promote(options, known, show)).await?,
+        Move::Switchover { .. } => {
+            Box::pin(switchover::switch(options, known, course, show)).await?
+        }
     };
-    report::print(&report, args.json, print)?;
-    Ok(Exit::Ok)
+    report::print(&report, args.json, |report, out| {
+        print(report, out)?;
+        print_old_primary(report, out)
+    })?;
+    if let Move::Switchover { hold: Some(time) } = kind {
+        Box::pin(hold(options, time)).await?;
+    }
+    let Some(error) = report.on_open.and_then(|hook| hook.error) else {
+        return Ok(Exit::Ok);
+    };
+    let message = format!(
+        "the standby is open, but --on-open {error}: move the clients by hand, or run this again \
+         to repeat the command"
+    );
+    Err(Fatal::new(Exit::Failed, message))
 }
 
 /// Reports the missing entries and the effects on clients. Only a switch-over has a `course`.
@@ -240,7 +285,12 @@ async fn forecast(
     course: Option<Course>,
 ) -> Result<Forecast, Fatal> {
     let mut err = io::stderr();
-    let caveats = Box::pin(switchover::caveats(clusters, known, course.is_some())).await?;
+    let mut caveats = Box::pin(switchover::caveats(clusters, known, course.is_some())).await?;
+    let elevated = Box::pin(switchover::elevated_user(clusters, known)).await?;
+    caveats.extend(elevated.map(|user| Caveat {
+        subject: "users",
+        text: user.warning(),
+    }));
     for Caveat { subject, text } in &caveats {
         writeln!(err, "{subject:<8} {text}").map_err(unwritten)?;
     }
@@ -272,6 +322,7 @@ async fn forecast(
         missing_at_least: known.missing().filter(|_| course.is_none()),
         missing_about: known.backlog().filter(|_| course.is_none()),
         caveats,
+        is_primary_checked: known.primary.has_response(),
     })
 }
 

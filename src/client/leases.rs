@@ -13,7 +13,7 @@ use futures_util::future::{self, Either};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Cluster, Failure};
-use crate::etcd::ids::LeaseId;
+use crate::etcd::ids::{LeaseId, Term};
 use crate::etcd::pb::etcdpb;
 
 const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
@@ -33,6 +33,16 @@ pub struct Granted {
     /// In seconds, as it was granted: not less than the cluster's minimum.
     pub ttl: i64,
     pub has_keys: bool,
+}
+
+/// The time that a lease has left.
+#[derive(Clone, Copy, Debug)]
+pub struct Remaining {
+    /// Rounded towards zero; negative for a lease that has expired and is not revoked yet.
+    pub seconds: i64,
+    pub granted: i64,
+    /// Of the responding member. A new leader resets the time of all leases.
+    pub term: Term,
 }
 
 impl Cluster {
@@ -92,6 +102,28 @@ impl Cluster {
             .buffer_unordered(AT_A_TIME)
             .try_collect()
             .await
+    }
+
+    /// The time left of each lease, None for one that does not exist. Needs no right to its keys.
+    pub async fn remaining_ttls(
+        &self,
+        leases: &[LeaseId],
+    ) -> Result<Vec<Option<Remaining>>, Failure> {
+        let asked = leases.iter().copied().map(|lease| async move {
+            let response = self.ask_about_lease(lease, false).await?;
+            Ok(response.map(|response| Remaining {
+                seconds: response.ttl,
+                granted: response.granted_ttl,
+                term: Term(response.header.map_or(0, |header| header.raft_term)),
+            }))
+        });
+        stream::iter(asked).buffered(AT_A_TIME).try_collect().await
+    }
+
+    /// The keys that are attached to a lease; none if it does not exist.
+    pub async fn keys_of_lease(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Failure> {
+        let response = self.ask_about_lease(lease, true).await?;
+        Ok(response.map(|response| response.keys).unwrap_or_default())
     }
 
     async fn look_at_lease(&self, lease: LeaseId) -> Result<Option<Granted>, Failure> {

@@ -31,7 +31,7 @@ use prost::Message;
 
 pub use failure::Failure;
 pub use keys::{About, Stored};
-pub use leases::Granted;
+pub use leases::{Granted, Remaining};
 pub use maintenance::alarm_of;
 pub use members::{Figures, Members, Reading};
 pub use wait::{Wait, aloud};

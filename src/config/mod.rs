@@ -9,6 +9,7 @@ mod effective;
 mod encoding;
 mod error;
 mod file;
+mod hook;
 mod login;
 mod peers;
 mod protection;
@@ -26,6 +27,7 @@ pub use clients::{Client, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::ConfigError;
 pub use file::File;
+pub use hook::{Hook, HookArgs};
 pub use peers::{PeerArgs, Peers};
 pub use retired::Retired;
 pub use source::{SourceConfig, SourceKind, SourceName, Watching};
@@ -169,6 +171,16 @@ struct ProcessArgs {
     )]
     on_new_history: OnNewHistory,
 
+    /// What to do once the standby is promoted: guard the old primary while that is needed and
+    /// then exit with code 18 (exit), or keep running and guarding (stay).
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_AFTER_PROMOTION",
+        default_value = "exit",
+        value_parser = choice(AFTER_PROMOTION)
+    )]
+    after_promotion: AfterPromotion,
+
     /// Write what is known of the primary's keys and leases, without values, to this file when the
     /// stream ends, to be compared with the primary.
     #[arg(long, env = "ETCD_SYNCER_DUMP_STATE", value_name = "FILE")]
@@ -199,6 +211,11 @@ const LOG_LEVEL: &[(&str, Level)] = &[
 const ON_NEW_HISTORY: &[(&str, OnNewHistory)] =
     &[("halt", OnNewHistory::Halt), ("copy", OnNewHistory::Copy)];
 
+const AFTER_PROMOTION: &[(&str, AfterPromotion)] = &[
+    ("exit", AfterPromotion::Exit),
+    ("stay", AfterPromotion::Stay),
+];
+
 /// The least memory that can follow a leader: a few of its largest messages.
 const RECEIVE_BYTES_MIN: usize = 16 << 20;
 
@@ -222,6 +239,7 @@ pub struct Config {
     pub receive_bytes_max: usize,
     pub snapshot_bytes_max: u64,
     pub on_new_history: OnNewHistory,
+    pub after_promotion: AfterPromotion,
     pub dump_state: Option<PathBuf>,
     pub capture: Option<PathBuf>,
 }
@@ -231,6 +249,13 @@ pub struct Config {
 pub enum OnNewHistory {
     Halt,
     Copy,
+}
+
+/// Whether `run` exits when a promotion has left it nothing to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AfterPromotion {
+    Exit,
+    Stay,
 }
 
 impl Config {
@@ -362,6 +387,7 @@ impl RunArgs {
             receive_bytes_max: process.receive_bytes_max,
             snapshot_bytes_max: process.snapshot_bytes_max,
             on_new_history: process.on_new_history,
+            after_promotion: process.after_promotion,
             dump_state: process.dump_state,
             capture: process.capture,
         })

@@ -46,6 +46,11 @@ impl Turn {
             return halt.exit;
         }
         halt.reason = self.config.commands().complete(&halt.reason);
+        // The guard finds out whether that is a promotion, and so no error.
+        if halt.exit == Exit::Fenced {
+            tracing::info!(reason = %halt.reason, "replication has ended");
+            return halt.exit;
+        }
         tracing::error!(reason = %halt.reason, "the stream has halted");
         let exit = halt.exit;
         let waits = !halt.ends_process();

@@ -9,12 +9,15 @@
 //! ```
 //!
 //! `process`, `turn`, `claim` and `halt` serve every source. The learner adds its peer port
-//! (`raft`); a source that is only a client of its primary runs in `portless`.
+//! (`raft`); a source that is only a client of its primary runs in `portless`. After a promotion,
+//! `guard` keeps the old primary from misleading clients.
 
 mod busy;
 mod claim;
+mod contact;
 mod data_dir;
 mod ending;
+mod guard;
 mod halt;
 mod outage;
 mod portless;
@@ -30,6 +33,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use self::ending::until_written;
@@ -60,10 +64,8 @@ pub async fn run(
             return Err(Fatal::new(Exit::SameCluster, message));
         }
     }
-    if let (Some(primary), Some(_)) = (&config.primary, config.source.peers()) {
+    if config.primary.is_some() && config.source.peers().is_some() {
         board.proof.send_replace(Some(Proof::default()));
-        let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-        tokio::spawn(status::watch_log_kept(Arc::clone(&board), primary));
     }
     let registry = prometheus::Registry::new();
     let metrics = Metrics::register(&registry)
@@ -73,13 +75,6 @@ pub async fn run(
     let status_tls = config.status_tls.clone();
     status::serve(status, status_tls, Arc::clone(&board), registry)
         .map_err(|error| Fatal::new(Exit::Failed, format!("serve the status page: {error}")))?;
-    let scope = Arc::clone(&config.replica.scope);
-    let primary = config.primary.as_ref();
-    let clusters = (
-        config.standby.cluster(Role::STANDBY, Duration::ZERO),
-        primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
-    );
-    tokio::spawn(status::count_keys(Arc::clone(&board), scope, clusters));
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         status = %config.listen_status,
@@ -100,7 +95,7 @@ pub async fn run(
         folder,
     };
     let ended = tokio::select! {
-        ended = Box::pin(take_turns(&process)) => ended,
+        ended = Box::pin(replicate_and_guard(&process)) => ended,
         Some(fatal) = Box::pin(zookeeper::name_clash(&process.config)) => Err(fatal),
     };
     ended.map_err(|fatal| Fatal {
@@ -109,8 +104,40 @@ pub async fn run(
     })
 }
 
-async fn take_turns(process: &Process) -> Result<Exit, Fatal> {
+async fn replicate_and_guard(process: &Process) -> Result<Exit, Fatal> {
     let mut is_first = true;
+    loop {
+        let polling = poll_clusters(process);
+        let ended = Box::pin(take_turns(process, is_first)).await;
+        drop(polling);
+        match Box::pin(process.after_replication(ended)).await {
+            guard::Next::Replicate => is_first = false,
+            guard::Next::End(ended) => return ended,
+        }
+    }
+}
+
+/// Polls both clusters for the figures of the status page, until the tasks are dropped.
+fn poll_clusters(Process { config, board, .. }: &Process) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    let primary = || {
+        let primary = config.primary.as_ref();
+        primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO))
+    };
+    if let (Some(primary), Some(_)) = (primary(), config.source.peers()) {
+        tasks.spawn(status::watch_log_kept(Arc::clone(board), primary));
+    }
+    let scope = Arc::clone(&config.replica.scope);
+    let standby = config.standby.cluster(Role::STANDBY, Duration::ZERO);
+    tasks.spawn(status::count_keys(
+        Arc::clone(board),
+        scope,
+        (standby, primary()),
+    ));
+    tasks
+}
+
+async fn take_turns(process: &Process, mut is_first: bool) -> Result<Exit, Fatal> {
     loop {
         process.board.clear();
         let over = match &process.config.source {

@@ -116,7 +116,12 @@ fn is_working(board: &Board) -> bool {
             let stage = install.as_ref().map(|progress| progress.stage);
             matches!(stage, Some(Stage::Replaying | Stage::Writing))
         }
-        Phase::Waiting(_) | Phase::Joining(_) | Phase::Contacting(_) | Phase::Halted(_) => false,
+        Phase::Waiting(_)
+        | Phase::Joining(_)
+        | Phase::Contacting(_)
+        | Phase::Halted(_)
+        | Phase::Promoting
+        | Phase::Promoted => false,
     };
     has_changes && board.replica.trouble.borrow().is_none()
 }

@@ -13,6 +13,35 @@ use crate::etcd::ids::{ClusterId, MemberId};
 /// The upper half of such a member's id.
 const MARK: u64 = 0x5357_4348;
 
+/// The action that `run` takes when the old primary accepts writes after a promotion. Stored in
+/// [`super::reserved::guard_key`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GuardPolicy {
+    /// Report the split brain.
+    Alert,
+    /// Report it, and freeze the old primary.
+    Freeze,
+}
+
+impl GuardPolicy {
+    #[must_use]
+    pub fn encode(self) -> &'static [u8] {
+        match self {
+            Self::Alert => b"alert",
+            Self::Freeze => b"freeze",
+        }
+    }
+
+    /// A value of a later version is no permission to change the old primary.
+    #[must_use]
+    pub fn decode(value: &[u8]) -> Self {
+        match value == Self::Freeze.encode() {
+            true => Self::Freeze,
+            false => Self::Alert,
+        }
+    }
+}
+
 /// A member id for a new freeze, for the standby that this stream writes.
 #[must_use]
 pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {

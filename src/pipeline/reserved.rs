@@ -40,6 +40,19 @@ pub fn promotion_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/promotion").into()
 }
 
+/// Exists while the cluster is open for clients, so that load balancers can route by it. Its value
+/// is the time of opening in seconds since 1970: of two clusters, the later one has the clients.
+#[must_use]
+pub fn open_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/open").into()
+}
+
+/// Exists while the old primary of a promoted cluster is to be guarded, and says how.
+#[must_use]
+pub fn guard_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/guard").into()
+}
+
 /// A key that asks the process of a stream to compare and mend the standby, and that is gone once
 /// that is done.
 #[must_use]

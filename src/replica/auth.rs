@@ -50,6 +50,8 @@ pub struct Reconciler {
     is_lost: bool,
     /// A change that was lost through another endpoint may arrive until then.
     late_until: Option<Instant>,
+    /// See [`Terms::is_outdated`].
+    is_outdated: bool,
     backoff: Backoff,
     view: watch::Sender<Option<AuthView>>,
     trouble: watch::Sender<Option<String>>,
@@ -67,6 +69,9 @@ const REREAD_PERIOD: Duration = Duration::from_secs(300);
 
 /// How often to see whether a standby that took no hashes was upgraded.
 const RELEASE_PERIOD: Duration = Duration::from_secs(60);
+
+/// How often to check whether auth may be disabled now that replication has caught up.
+const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 
 struct Failed {
     failure: Failure,
@@ -93,6 +98,7 @@ impl Reconciler {
             not_carried: BTreeSet::new(),
             is_lost: false,
             late_until: None,
+            is_outdated: false,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
             view,
             trouble,
@@ -137,6 +143,11 @@ impl Reconciler {
         }
     }
 
+    /// Says whether the next wanted states may be old ones, which must not disable auth.
+    pub(super) fn set_outdated(&mut self, is_outdated: bool) {
+        self.is_outdated = is_outdated;
+    }
+
     /// When to call [`Reconciler::bring`] again though nothing changed, if ever.
     #[must_use]
     pub fn recheck_at(&self) -> Option<Instant> {
@@ -164,6 +175,7 @@ impl Reconciler {
             ours: &self.ours,
             access: self.access,
             digest_key,
+            is_outdated: self.is_outdated,
         };
         let mut is_fresh = self.store.is_none();
         let mut store = match self.store.take() {
@@ -176,7 +188,8 @@ impl Reconciler {
             None => read(standby).await?,
         };
         // Other unknown users are deleted and added again. For root that would take disabling auth.
-        if store.enabled && wanted.is_enabled() && !self.given.knows(ROOT) {
+        let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
+        if stays_enabled && !self.given.knows(ROOT) {
             let may_log_in = standby.root_takes_password().await.map_err(unread)?;
             self.given.adopt(ROOT, may_log_in);
         }
@@ -193,7 +206,9 @@ impl Reconciler {
             self.change(standby, &mut store, calls).await?;
         }
         let is_release_short = !store.takes_hashes && !plan.shortfall.passwords.is_empty();
-        let period = if !plan.calls.is_empty() {
+        let period = if plan.keeps_auth {
+            CATCH_UP_PERIOD
+        } else if !plan.calls.is_empty() {
             LATE_AFTER
         } else if is_release_short {
             RELEASE_PERIOD

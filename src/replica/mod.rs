@@ -245,6 +245,9 @@ impl<S: Standby> Replica<S> {
         self.writer.check().await?;
         let state = self.pipeline.state();
         let (auth, digest_key) = (state.auth(), state.digest_key());
+        let current_from = *self.shown.current_from.borrow();
+        self.auth
+            .set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();
         self.auth.bring(standby, auth, digest_key).await?;
         // The next journal names them.

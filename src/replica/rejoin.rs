@@ -18,6 +18,7 @@ use super::standby::{Failure, Guard, Standby};
 use super::writer::StreamWriter;
 use super::{WriteError, read_record};
 use crate::etcd::ids::LeaseId;
+use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Phase};
@@ -99,6 +100,10 @@ impl<S: Standby> Rejoining<S> {
     async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));
+            // Left by an earlier promotion of this cluster.
+            for key in [reserved::open_key, reserved::guard_key] {
+                writes.push(Write::Delete(KeyRange::single(&key(&self.stream))));
+            }
         }
         let doubtful = Checkpoint {
             phase: Phase::BY_CONTENT,

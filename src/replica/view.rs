@@ -32,6 +32,9 @@ pub struct Shown {
     pub is_busy: watch::Sender<bool>,
     /// The primary's revision, as its client port last named it.
     pub head: watch::Sender<Revision>,
+    /// Entries before this index are old: the primary was beyond them a moment ago. The largest
+    /// index while a learner does not know that yet, and 0 for sources that poll the users.
+    pub current_from: watch::Sender<RaftIndex>,
     /// Until when the backlog of an outage may be replayed exactly by default.
     pub replay_deadline: watch::Sender<Option<Instant>>,
     /// The process is about to end, and has the only copy of its backlog.

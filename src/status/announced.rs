@@ -39,7 +39,7 @@ impl Announced {
     }
 
     fn news(&mut self, now: Instant, page: &Page) -> Option<News> {
-        if page.phase == "waiting" || page.halted.is_some() {
+        if page.phase == "waiting" || page.halted.is_some() || page.promotion.is_some() {
             // Another replica's affair, or said already.
             *self = Self::default();
             return None;

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::events::Events;
 use super::keys::KeysPage;
 use super::pace::{Pace, Sample};
+use super::promotion::PromotionPage;
 use super::source::{RAFT, SourceView};
 use crate::etcd::commands::Commands;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -31,6 +32,9 @@ pub enum Phase {
     /// Installing a snapshot, or waiting for one; with the reason for waiting.
     Installing(Option<String>),
     Halted(Halt),
+    /// A promotion has ended replication, and the standby is not open for clients yet.
+    Promoting,
+    Promoted,
 }
 
 #[derive(Clone, Debug)]
@@ -75,6 +79,8 @@ pub struct Board {
     /// Whether the primary's revisions are those of the standby; none if its client URLs are not
     /// known.
     pub proof: watch::Sender<Option<Proof>>,
+    /// The guard of the old primary.
+    pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
     pub(super) scope_keys: watch::Sender<KeysPage>,
     pace: Mutex<Pace>,
@@ -102,6 +108,7 @@ impl Board {
             learner: watch::Sender::default(),
             replica: replica::Shown::default(),
             proof: watch::Sender::new(None),
+            promotion: watch::Sender::default(),
             scope_keys: watch::Sender::default(),
             pace: Mutex::default(),
         }
@@ -136,7 +143,8 @@ impl Board {
     }
 
     /// How far the primary's log is committed, by the leader's word and its members' own.
-    pub(super) fn committed(&self) -> u64 {
+    #[must_use]
+    pub fn committed(&self) -> u64 {
         let proof = self.proof.borrow();
         let told = proof.as_ref().and_then(|proof| proof.committed);
         let heard = self.learner.borrow().leader_commit;

@@ -14,7 +14,7 @@ pub(super) const SYNC: &[Family] = &[
     ),
     metric(
         "ready",
-        "1 while this process follows the primary, or waits and could take over.",
+        "1 while this process follows the primary, waits and could take over, or is promoted.",
         Computed(|page| f64::from(page.not_ready.is_none())),
     ),
     metric(
@@ -418,19 +418,22 @@ pub(super) const ALL: &[(&str, &[Family])] = &[
     ("The two clusters", CLUSTERS),
     ("Snapshots of the primary", SNAPSHOT),
     ("Checks and certificates", CHECKS),
+    ("After a promotion", super::promotion::FAMILIES),
     ("The source", super::source_families::SOURCE),
     ("Names", INFO),
     ("Shared keys and ZooKeeper", super::zookeeper::FAMILIES),
 ];
 
 /// Every value of the label `phase`.
-const PHASES: [&str; 6] = [
+const PHASES: [&str; 8] = [
     "waiting",
     "joining",
     "contacting",
     "installing",
     "streaming",
     "halted",
+    "promoting",
+    "promoted",
 ];
 
 /// A time in seconds since 1970, from an age; 0 for never.

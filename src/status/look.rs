@@ -80,6 +80,7 @@ impl Page {
             phase: name.to_owned(),
             waiting_for,
             halted,
+            promotion: None,
             not_ready: board.barred.borrow().clone(),
             not_in_sync: None,
             proof: proof.as_ref().and_then(|proof| ProofPage::of(proof, now)),
@@ -135,7 +136,9 @@ impl Page {
         learner: &LearnerView,
         now: Instant,
     ) {
-        if self.source.is_raft() {
+        if matches!(self.phase.as_str(), "promoting" | "promoted") {
+            self.judge_promotion(board.promotion.borrow().clone());
+        } else if self.source.is_raft() {
             self.judge_learner(board, proof, learner, now);
         } else {
             self.judge_source(&board.source.borrow(), now);
@@ -209,6 +212,8 @@ fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
         Phase::Contacting(what) => ("contacting", Some(what), None),
         Phase::Streaming => ("streaming", None, None),
         Phase::Installing(waiting_for) => ("installing", waiting_for, None),
+        Phase::Promoting => ("promoting", None, None),
+        Phase::Promoted => ("promoted", None, None),
         Phase::Halted(halt) => {
             let exit_code = halt.exit.code();
             (

@@ -168,6 +168,7 @@ mod tests {
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
         json["revision"]["merged"] = json!([3, 5]);
         json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
+        json["promotion"] = json!(crate::status::PromotionPage::default());
         serde_json::from_value(json).unwrap()
     }
 

@@ -8,7 +8,7 @@
 //! | `/history` | lag and pace of the last hour, as JSON |
 //! | `/metrics` | the same figures for Prometheus |
 //! | `/healthz` | 200 while the process runs |
-//! | `/readyz` | 200 while this process follows the primary, or could take over, else 503 and why |
+//! | `/readyz` | 200 while this process follows the primary, could take over, or is promoted; else 503 and why |
 //! | `/insync` | 200 while it is proven that the standby follows the primary, else 503 and why |
 
 mod announced;
@@ -27,6 +27,7 @@ mod metrics;
 mod older;
 mod pace;
 mod page;
+mod promotion;
 #[cfg(test)]
 mod released_tests;
 mod risk;
@@ -46,10 +47,12 @@ pub use keys::{KeysPage, count_keys};
 pub use log_kept::watch_log_kept;
 pub use members::MemberPage;
 pub use page::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage};
+pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
 pub use routes::serve;
 pub use snapshot::SnapshotPage;
 pub use source::{SourcePage, SourceRow, SourceView};
 pub use stored::{StoredState, StoredStream, stored_streams, waiting_lease};
+pub use sync::TOLD_AFTER;
 
 #[cfg(test)]
 pub(crate) use released_tests::released;

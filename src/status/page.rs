@@ -9,6 +9,7 @@ use super::events::EventPage;
 use super::keys::KeysPage;
 use super::leases::LeasesPage;
 use super::members::MemberPage;
+use super::promotion::PromotionPage;
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
@@ -26,11 +27,15 @@ pub struct Page {
     /// How many keys that is on each side.
     #[serde(default)]
     pub scope_keys: KeysPage,
-    /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming` or `halted`.
+    /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming`, `halted`,
+    /// `promoting` or `promoted`.
     pub phase: String,
     /// The reason for the delay while waiting, joining or contacting.
     pub waiting_for: Option<String>,
     pub halted: Option<HaltedPage>,
+    /// Set in the phases `promoting` and `promoted`.
+    #[serde(default)]
+    pub promotion: Option<PromotionPage>,
     /// Why this process cannot do its job; none if it can.
     pub not_ready: Option<String>,
     /// Why it is not proven that the standby follows the primary; none if it is.

@@ -16,7 +16,7 @@ const PROVEN_FOR: Duration = Duration::from_secs(5);
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
 /// A leader names the end of its log with entries, and not in heartbeats. After a few of these it
 /// sends the entries that a learner lacks.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+pub const TOLD_AFTER: Duration = Duration::from_secs(1);
 
 impl Page {
     /// Whether the standby follows the primary, in one sentence.

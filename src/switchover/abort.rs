@@ -16,23 +16,14 @@ use crate::replica::standby::{Etcd, Guard};
 /// [`Fatal`]; the same command goes on.
 pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
+    // Whatever fails in the standby, the operator needs a way to unfreeze the primary.
+    let in_standby = |error: Fatal| without_standby(clusters, &error);
     loop {
-        let asked = clusters.standby().await;
-        let asked = asked.map_err(|error| without_standby(clusters, &error.into()));
-        let (mut standby, cluster) = asked?;
-        let record = clusters.record(&mut standby).await?;
-        let was_frozen = match record.ok_or_else(|| clusters.nothing(cluster))? {
-            (StreamRecord::Promoted(record), _) if record.is_open() => {
-                let message = "the standby is open for clients, who may have written to it: it \
-                               cannot be taken back";
-                return Err(Fatal::new(Exit::Failed, message));
-            }
-            (StreamRecord::Promoted(begun), guard) => {
-                let was_frozen = begun.checkpoint.frozen.is_some();
-                Box::pin(abandon(clusters, standby, (begun, guard), &mut steps)).await?;
-                was_frozen
-            }
-            (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
+        let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
+        let Some((cluster, was_frozen)) = undone.map_err(in_standby)? else {
+            let message = "the standby is open for clients, who may have written to it: it cannot \
+                           be taken back";
+            return Err(Fatal::new(Exit::Failed, message));
         };
         if clusters.primary.is_none() {
             if was_frozen {
@@ -42,12 +33,33 @@ pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Resul
             }
             return Ok(());
         }
-        let thaw = begin_thaw(clusters).await?;
+        let thaw = begin_thaw(clusters).await;
+        let thaw = thaw.map_err(|failure| in_standby(failure.into()))?;
         let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
         if Box::pin(thawing).await? {
             return Ok(());
         }
     }
+}
+
+/// Puts the checkpoint back. Returns the standby's id and whether the primary was frozen for it;
+/// none if the standby is open.
+async fn undo_in_standby(
+    clusters: &Clusters,
+    steps: &mut Steps<'_>,
+) -> Result<Option<(ClusterId, bool)>, Fatal> {
+    let (mut standby, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut standby).await?;
+    let was_frozen = match record.ok_or_else(|| clusters.nothing(cluster))? {
+        (StreamRecord::Promoted(record), _) if record.is_open() => return Ok(None),
+        (StreamRecord::Promoted(begun), guard) => {
+            let was_frozen = begun.checkpoint.frozen.is_some();
+            Box::pin(abandon(clusters, standby, (begun, guard), steps)).await?;
+            was_frozen
+        }
+        (StreamRecord::Following(checkpoint), _) => checkpoint.frozen.is_some(),
+    };
+    Ok(Some((cluster, was_frozen)))
 }
 
 /// False if another command has fenced the standby since it was looked at.
@@ -56,8 +68,15 @@ async fn thaw_unless_fenced(
     cluster: ClusterId,
     steps: &mut Steps<'_>,
 ) -> Result<bool, Fatal> {
-    let (mut standby, _) = clusters.standby().await?;
-    if clusters.promotion(&mut standby).await?.is_some() {
+    let reading = async {
+        let (mut standby, _) = clusters.standby().await?;
+        clusters.promotion(&mut standby).await
+    };
+    let promotion = reading.await;
+    if promotion
+        .map_err(|error| without_standby(clusters, &error))?
+        .is_some()
+    {
         return Ok(false);
     }
     thaw(clusters, cluster, steps).await?;
@@ -72,7 +91,7 @@ async fn abandon(
 ) -> Result<(), Fatal> {
     let promoting = Box::pin(Promoting::resume(standby, &clusters.stream, begun)).await?;
     let needs_snapshot = promoting.abandon(clusters.user()).await?;
-    steps.done("put the checkpoint back: start the syncer again".to_owned());
+    steps.done("put the checkpoint back: replication resumes if etcd-syncer runs".to_owned());
     if needs_snapshot {
         steps.done(
             "some keys ran out with their leases: remove the learner from the primary and add it \
@@ -104,6 +123,8 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
 /// Only the standby knows whether it is open for clients, and it does not say so.
 fn without_standby(clusters: &Clusters, error: &Fatal) -> Fatal {
     let message = match &clusters.primary {
+        // Another command is at work on this promotion, and may open the standby.
+        Some(_) if error.exit == Exit::Fenced => error.to_string(),
         Some(_) => format!(
             "{error}. If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, \
              {}",

@@ -3,7 +3,7 @@
 use super::stream;
 use super::survey::sort_endpoints;
 use crate::client::{Cluster, Role};
-use crate::config::Client;
+use crate::config::{Client, Hook};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
@@ -27,6 +27,15 @@ pub struct Clusters {
     pub remains: Remains,
     /// Go on though the primary takes writes.
     pub force: bool,
+    pub handover: Handover,
+}
+
+/// The actions that accompany the opening of the standby.
+#[derive(Clone, Debug, Default)]
+pub struct Handover {
+    pub on_open: Option<Hook>,
+    /// Freeze the primary if it accepts writes, now or later.
+    pub fences_primary: bool,
 }
 
 /// The files that are left of a primary, apart from members that answer.
@@ -42,6 +51,19 @@ pub struct Remains {
 const TAKEN_WITHIN: Duration = Duration::from_secs(120);
 
 impl Clusters {
+    /// For work on the standby alone.
+    #[must_use]
+    pub fn of_standby(standby: Client, stream: String) -> Self {
+        Self {
+            standby,
+            stream,
+            primary: None,
+            remains: Remains::default(),
+            force: false,
+            handover: Handover::default(),
+        }
+    }
+
     /// Finds out which members answer: one that hangs would cost its patience at each step, also
     /// while the primary is frozen.
     pub async fn find_members(&mut self) {
@@ -59,7 +81,7 @@ impl Clusters {
 
     /// The same, as whichever user it lets in: a promotion that was begun may have removed the
     /// stream's.
-    pub(super) async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
+    pub async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
         let user = &self.standby.user;
         let mut first = None;
         for name in [user.clone(), promoted_user(user)] {

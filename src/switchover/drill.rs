@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tempfile::TempDir;
 
-use super::clusters::{Clusters, Remains};
+use super::clusters::Clusters;
 use super::look::look;
 use super::promote::promote;
 use super::report::PromotionReport;
@@ -70,11 +70,8 @@ pub async fn drill(
         ..clusters.standby.clone()
     };
     let rehearsal = Clusters {
-        standby,
-        stream: clusters.stream.clone(),
-        primary: None,
-        remains: Remains::default(),
         force: true,
+        ..Clusters::of_standby(standby, clusters.stream.clone())
     };
     let known = loop {
         match Box::pin(look(&rehearsal)).await {

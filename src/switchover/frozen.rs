@@ -19,6 +19,15 @@ impl Cluster {
         self.set_alarms(AlarmAction::Activate, member, FREEZE).await
     }
 
+    /// The same for a cluster that may have one alarm of an earlier freeze left.
+    pub(crate) async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
+        // Up to 3.5 a new alarm has no effect beside an old one of its kind.
+        if can_thaw(self.status().await?.version()) {
+            self.thaw(&self.half_frozen_by().await?).await?;
+        }
+        self.freeze(member).await
+    }
+
     /// Clears the alarms of these members; without any others the primary takes writes again.
     pub(crate) async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
         for member in members {
@@ -41,9 +50,25 @@ impl Cluster {
 
     /// True if alarms switch off its checks of who may change users, as they do up to 3.5.
     pub(super) async fn lets_anybody_change_users(&self) -> Result<bool, Fatal> {
-        let release = Version::parse(self.status().await?.version());
-        Ok(release.is_none_or(|release| release.line() < (3, 6)))
+        Ok(can_thaw(self.status().await?.version()))
     }
+}
+
+/// True up to etcd 3.5, where each change of an alarm replaces all checks of a member: clearing
+/// NOSPACE lifts CORRUPT as well.
+#[must_use]
+pub fn can_thaw(version: &str) -> bool {
+    Version::parse(version).is_none_or(|version| version.line() < (3, 6))
+}
+
+/// True if a cluster with these alarms changes no key. For `can_thaw`, see [`can_thaw`].
+#[must_use]
+pub fn refuses_writes(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> bool {
+    let mut corrupt = alarms
+        .iter()
+        .filter(|(_, kind)| *kind == AlarmType::Corrupt);
+    corrupt.any(|(member, _)| !can_thaw || !freeze::is_member(*member))
+        || !frozen_by(alarms).is_empty()
 }
 
 /// The members of switch-overs with both alarms: up to 3.5 it takes writes once one is cleared.
@@ -97,6 +122,15 @@ mod tests {
         ] {
             assert_eq!(frozen_by(&alarms), whole, "{alarms:?}");
             assert_eq!(half_frozen_by(&alarms), half, "{alarms:?}");
+        }
+        for (alarms, up_to_3_5, from_3_6) in [
+            (vec![(one, no_space), (one, corrupt)], true, true),
+            (vec![(one, corrupt)], false, true),
+            (vec![(one, no_space)], false, false),
+            (vec![(MemberId(7), corrupt)], true, true),
+        ] {
+            let found = [true, false].map(|can_thaw| refuses_writes(&alarms, can_thaw));
+            assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
         }
     }
 

@@ -3,14 +3,18 @@
 use super::clusters::Clusters;
 use super::drain::{can_complete, check_survivor};
 use super::known::{Assessment, check_room, half_installed};
-use super::still;
+use super::liveness::check_primary_is_lost;
 use super::survey::Survey;
+use super::{hook, still};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 use crate::replica::standby::{Etcd, Standby as _};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
 pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
+    if let Some(on_open) = &clusters.handover.on_open {
+        hook::check(on_open).await?;
+    }
     let (mut standby, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut standby).await?;
     let (mut checkpoint, promotion) = match record.ok_or_else(|| clusters.nothing(cluster))? {
@@ -33,7 +37,12 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         || can_complete(clusters, &known)
         || still::is_being_completed(&mut standby, &clusters.stream).await?;
     check(clusters, &known, will_be_whole)?;
+    if !is_open {
+        check_primary_is_lost(clusters, &known.primary, &mut standby).await?;
+    }
     if known.promotion.is_none() {
+        check_emptied(clusters, &known)?;
+        check_survivor(clusters, &known)?;
         check_room(&mut standby).await?;
         check_may_compact(&mut standby).await?;
     }
@@ -89,11 +98,6 @@ fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result
     if !will_be_whole && !clusters.remains.accepts_loss {
         return Err(half_installed(&known.checkpoint, clusters));
     }
-    if known.primary.takes_writes() && !clusters.force {
-        let message = "the primary takes writes: clients would write to both clusters. Stop its \
-                       members, or use --force, and what is written there from now on is lost";
-        return Err(Fatal::new(Exit::Failed, message));
-    }
     let is_for_another = known
         .primary
         .is_frozen_for_another(known.cluster, &clusters.stream);
@@ -101,10 +105,6 @@ fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result
         let error = clusters.frozen_for_another();
         let message = format!("{error}. If that standby is lost, too, use --force");
         return Err(Fatal::new(error.exit, message));
-    }
-    if promotion.is_none() {
-        check_emptied(clusters, known)?;
-        check_survivor(clusters, known)?;
     }
     Ok(())
 }

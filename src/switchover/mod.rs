@@ -4,6 +4,7 @@
 //! entries from a lost primary, decides whether to go on at all, and advises clients.
 
 mod abort;
+mod access;
 mod advice;
 pub mod back;
 mod caveats;
@@ -15,10 +16,13 @@ mod fetch;
 mod forget;
 mod frozen;
 mod hold;
+mod hook;
 mod known;
+mod liveness;
 mod look;
 pub mod members;
 pub mod opening;
+mod presence;
 mod promote;
 mod ready;
 mod report;
@@ -32,15 +36,19 @@ mod thaw;
 mod watched;
 
 pub use abort::call_off;
+pub use access::{ElevatedUser, elevated_user};
 pub use advice::Advice;
 pub use caveats::{Caveat, caveats};
-pub use clusters::{Clusters, Remains};
+pub use clusters::{Clusters, Handover, Remains};
 pub use drill::drill;
 pub use fetch::fetch_target;
 pub use forget::forget;
+pub use frozen::{can_thaw, refuses_writes};
 pub use hold::hold_leases;
+pub use hook::HookReport;
 pub use known::Assessment;
 pub use look::look;
+pub use presence::Presence;
 pub use promote::{clients_after_loss, promote};
 pub use ready::{Course, clients, ready_to_switch};
 pub use report::{Forecast, PromotionReport};

@@ -1,20 +1,26 @@
 //! `promote`: the primary is lost, and the standby takes its clients.
 
+use futures_util::future::{self, OptionFuture};
+
+use super::access::ElevatedUser;
 use super::advice::Advice;
 use super::clusters::Clusters;
 use super::drain::drain;
 use super::hold::keep_leases;
+use super::hook::{self, HookReport};
 use super::known::{Assessment, BETWEEN_STATES, backlog, check_room, half_installed};
+use super::liveness::check_primary_is_lost;
 use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
 use super::{opening, still, watched};
 use crate::client::aloud;
-use crate::etcd::ids::{RaftIndex, Revision};
+use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
-use crate::replica::standby::{Etcd, Leases, Standby};
+use crate::pipeline::freeze;
+use crate::replica::standby::{Auth as _, Etcd, Leases, Standby};
 use crate::replica::{self, Promoting, RAISED_MAX, Shown};
 
 /// Entries that the primary may have had beyond the last known one, or gets until it is frozen.
@@ -23,6 +29,11 @@ const INDEX_MARGIN: u64 = 5_000;
 const INDEX_RAISED_MAX: u64 = 50_000;
 /// Revisions that clients may have seen beyond the last known one.
 const UNSEEN_REVISIONS: i64 = 5_000;
+
+const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
+                           earlier version promoted this cluster";
+const AUTH_KEPT: &str =
+    "left auth enabled, although the primary had it disabled at the last replicated entry";
 
 /// Promotes the standby that [`super::look`] inspected; `show` is called for each finished step.
 ///
@@ -90,6 +101,13 @@ pub(super) async fn promote_alone(
     };
     promoting.confirm_frozen(known.checkpoint.frozen);
     wait_for_thaw(clusters).await?;
+    if clusters.handover.fences_primary {
+        if !promoting.fence_primary().await? {
+            steps.done(NOT_GUARDED.to_owned());
+        } else if known.primary.takes_writes() {
+            steps.done(Box::pin(freeze_primary(clusters, known)).await);
+        }
+    }
     let is_asked = !clusters.force && !promoting.record().is_open();
     let resting = must_rest(clusters, is_asked);
     let report = Box::pin(finish(clusters, &mut promoting, known, resting, steps)).await?;
@@ -97,6 +115,24 @@ pub(super) async fn promote_alone(
         brought_over,
         ..report
     })
+}
+
+/// Freezes a primary that accepts writes. A failover never waits for the primary, so a failure is
+/// only reported.
+async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
+    let member = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
+    let freezing = async {
+        // Other endpoints may lead anywhere by now; `look` has checked this one's cluster.
+        let endpoint = known.primary.furthest().map(|(endpoint, _)| endpoint);
+        let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
+        let endpoint = endpoint.ok_or_else(denied)?;
+        let primary = clusters.connect().await?.member(endpoint);
+        primary.freeze_again(member).await
+    };
+    match aloud("freezing the primary", freezing).await {
+        Ok(()) => "froze the primary: it accepts no more writes".to_owned(),
+        Err(error) => format!("COULD NOT FREEZE THE PRIMARY, so stop its members: {error}"),
+    }
 }
 
 /// Takes the stream when it has all that is left of the primary; how many entries that were.
@@ -107,6 +143,9 @@ async fn take_over(
     steps: &mut Steps<'_>,
 ) -> Result<(replica::Replica<Etcd>, u64), Fatal> {
     check_room(&mut standby).await?;
+    // The primary may have returned while the operator read the findings.
+    let checking = check_primary_is_lost(clusters, &known.primary, &mut standby);
+    aloud("checking that the primary is lost", checking).await?;
     let standing = still::wait(
         &mut standby,
         &clusters.stream,
@@ -226,27 +265,37 @@ pub(super) async fn finish(
     let checkpoint = &promoting.record().checkpoint;
     let (index, frozen) = (last_index(known, checkpoint), checkpoint.frozen);
     let primary = left_behind(clusters, known, checkpoint);
-    // Who is still logged in with a password waits until the raft index is that of the login.
-    // So it can be raised when clients are there, and granted leases have raised it by then.
-    let raising = async {
-        // Before a planned switch-over that was done while clients wrote.
-        match frozen {
-            Some(_) => None,
-            None => Some(raise_index(clusters, index, INDEX_RAISED_MAX).await),
-        }
-    };
-    let clients = (primary, resting, raising);
+    // A client that logged in with a password waits until the raft index is that of its login, so
+    // the index can be raised after the opening. A switchover has raised it while clients wrote.
+    let mut raising = frozen
+        .is_none()
+        .then(|| raise_index(clusters, index, INDEX_RAISED_MAX));
+    let has_auth = promoting.standby().is_auth_enabled().await?;
+    let wants_auth = promoting.state().auth().is_enabled();
+    // Without a login nothing can follow the enabling of auth, which must not wait for this.
+    if let Some(raising) = raising.take_if(|_| wants_auth && !has_auth) {
+        steps.done(aloud("raising the raft index", raising).await);
+    }
+    let clients = (primary, resting, std::future::ready(None));
     let renewing = keep_leases(clusters, promoting.kept());
     let opened = opening::open(promoting, clusters.user(), clients, &mut steps);
     let opened = Box::pin(opened).await?;
-    drop(renewing);
     let record = promoting.record().clone();
     let standby = promoting.standby();
     let alarms = standby.alarms().await?;
     let about = standby.about().await?;
-    // Without a password of its own the stream could not do that, and nothing follows for which
-    // one is needed.
+    let is_primary_fenced = promoting.is_primary_fenced().await?;
     let is_open_to_anybody = promoting.close_to_strangers().await?;
+    let moving = Box::pin(move_clients(clusters, known, &record.checkpoint, &alarms));
+    let raising = aloud("raising the raft index", OptionFuture::from(raising));
+    let (on_open, raised) = future::join(moving, Box::pin(raising)).await;
+    drop(renewing);
+    raised.into_iter().for_each(|raised| steps.done(raised));
+    let (auth, ours) = (promoting.state().auth(), &clusters.standby);
+    let has_users = !record.checkpoint.scope.mode.is_shared();
+    if has_users && has_auth && !wants_auth && auth.is_used() {
+        steps.done(AUTH_KEPT.to_owned());
+    }
     let checkpoint = &record.checkpoint;
     Ok(PromotionReport {
         stream: clusters.stream.clone(),
@@ -266,6 +315,10 @@ pub(super) async fn finish(
             .collect(),
         user: opened.user,
         is_open_to_anybody,
+        elevated_user: ElevatedUser::find(auth, &ours.user, ours.access).filter(|_| has_users),
+        is_primary_checked: known.primary.has_response(),
+        is_primary_fenced,
+        on_open,
         standby_revision: about.revision,
         clients: opened.clients,
         told_up_to: record.told_up_to(),
@@ -273,4 +326,36 @@ pub(super) async fn finish(
         seconds_without_writes: None,
         steps: steps.into_done(),
     })
+}
+
+/// Runs `--on-open`, if it is set. `alarms` are those of the standby.
+async fn move_clients(
+    clusters: &Clusters,
+    known: &Assessment,
+    checkpoint: &Checkpoint,
+    alarms: &[(MemberId, String)],
+) -> Option<HookReport> {
+    let on_open = clusters.handover.on_open.as_ref()?;
+    // A command from the shell's history, repeated after the clients were moved back.
+    if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+        return Some(HookReport::not_run("a later switchover froze this cluster"));
+    }
+    let kind = match checkpoint.frozen {
+        Some(_) => "switchover",
+        None => "failover",
+    };
+    let primary = clusters.primary.iter().flat_map(|it| &it.endpoints);
+    let variables = [
+        ("ON_OPEN_KIND", kind.to_owned()),
+        ("ON_OPEN_STREAM", clusters.stream.clone()),
+        (
+            "ON_OPEN_STANDBY_ENDPOINTS",
+            clusters.standby.endpoints.join(","),
+        ),
+        ("ON_OPEN_PRIMARY_ENDPOINTS", itertools::join(primary, ",")),
+        ("ON_OPEN_STANDBY_CLUSTER_ID", known.cluster.to_string()),
+        ("ON_OPEN_PRIMARY_CLUSTER_ID", checkpoint.primary.to_string()),
+        ("ON_OPEN_REVISION", checkpoint.revision.to_string()),
+    ];
+    Some(aloud("running --on-open", hook::run(on_open, &variables)).await)
 }

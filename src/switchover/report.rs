@@ -1,7 +1,9 @@
 //! The report of a promotion. Pure.
 
+use super::access::ElevatedUser;
 use super::advice::Advice;
 use super::caveats::Caveat;
+use super::hook::HookReport;
 use super::steps::Done;
 use crate::etcd::ids::ClusterId;
 use crate::replica::Attached;
@@ -32,6 +34,13 @@ pub struct PromotionReport {
     pub user: Option<String>,
     /// True if the primary checked who its clients are, and this cluster does not.
     pub is_open_to_anybody: bool,
+    pub elevated_user: Option<ElevatedUser>,
+    /// False if no member of the primary responded, so that it may still accept writes.
+    pub is_primary_checked: bool,
+    /// True if a running instance is to freeze the old primary whenever it accepts writes.
+    pub is_primary_fenced: bool,
+    /// None without `--on-open`.
+    pub on_open: Option<HookReport>,
     pub standby_revision: i64,
     pub clients: Advice,
     /// A watch that has seen no later revision is told "compacted".
@@ -51,4 +60,5 @@ pub struct Forecast {
     pub missing_at_least: Option<u64>,
     pub missing_about: Option<u64>,
     pub caveats: Vec<Caveat>,
+    pub is_primary_checked: bool,
 }

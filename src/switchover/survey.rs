@@ -94,6 +94,12 @@ impl Survey {
         self.answers().filter_map(|answer| answer.status.as_ref())
     }
 
+    /// False if no member responded, which a network partition explains as well as a loss.
+    #[must_use]
+    pub fn has_response(&self) -> bool {
+        self.answers().next().is_some()
+    }
+
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.answers().any(|answer| answer.has_quorum)

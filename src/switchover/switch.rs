@@ -91,7 +91,7 @@ async fn switch_alone(
     if let Some((record, _)) = promotion {
         if !is_last(&record.checkpoint, &before) {
             let message = "the standby was fenced, and the primary takes writes that it will never \
-                           get: take that back with --abort, start the syncer and switch again";
+                           get: take that back with --abort, and switch again";
             return Err(Fatal::new(Exit::Failed, message));
         }
         let promoting = Box::pin(promote_alone(clusters, known, steps));
@@ -145,8 +145,7 @@ async fn freeze_and_open(
     if !is_last(&promoting.record().checkpoint, &frozen_by) {
         let abandoned = promoting.abandon(clusters.user()).await;
         abandoned.map_err(stays_frozen)?;
-        let message = "somebody let the primary take writes again: the standby was left as it was; \
-                       start the syncer again";
+        let message = "somebody let the primary take writes again: the standby was left as it was";
         let error = Fatal::new(Exit::Failed, message);
         return Err(Box::pin(thawed(clusters, own, &error)).await);
     }

@@ -167,6 +167,7 @@ fn plan(wanted: &AuthState, given: &Given, model: &Model, access: Access) -> Pla
         ours: model.ours,
         access,
         digest_key: &digest_key,
+        is_outdated: false,
     };
     reconcile(wanted, given, &store_of(model), &terms)
 }

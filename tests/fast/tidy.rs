@@ -62,6 +62,8 @@ const PURE: &[&str] = &[
     "attach/judge",
     "attach/report",
     "cli/status/lines",
+    "daemon/guard/duties",
+    "daemon/guard/renewals",
     "daemon/raft/advice",
     "etcd/base64",
     "etcd/commands",

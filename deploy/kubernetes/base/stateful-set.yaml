@@ -37,7 +37,7 @@ spec:
       containers:
         - name: etcd-syncer
           image: etcd-syncer
-          args: [run, --config, /etc/etcd-syncer/etcd-syncer.yaml]
+          args: [run, --config, /etc/etcd-syncer/etcd-syncer.yaml, --after-promotion, stay]
           env:
             - name: POD_NAME
               valueFrom:

@@ -23,6 +23,7 @@ impl Summary {
 
 const DRY_RUN: Brief = ("dry-run", "Look, and change nothing");
 const YES: Brief = ("yes", "Do not ask");
+const ON_OPEN: (&str, &str) = ("on-open", "Command that moves the clients");
 const ABORT: Brief = ("abort", "Take back an unfinished one");
 const JSON: Brief = ("json", "Print JSON");
 const SOURCE: Brief = ("source", "Follow by");
@@ -152,6 +153,8 @@ const SUBCOMMANDS: &[Summary] = &[
             ("data-dir", "First apply the log of a stopped member"),
             ("accept-loss", "Go without entries that members have"),
             ("force", "Even if the primary takes writes"),
+            ("fence-primary", "Freeze the old primary if it returns"),
+            ON_OPEN,
             ABORT,
             ("forget", "Remove our records afterwards"),
             JSON,
@@ -167,6 +170,7 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             DRY_RUN,
             YES,
+            ON_OPEN,
             ("hold", "Renew the clients' leases for so long"),
             ABORT,
             ("back", "Make the old primary a standby"),

@@ -15,6 +15,27 @@ const EVENTS: usize = 3;
 /// The lines of a page.
 pub(super) fn of(page: &Page, screen: Screen) -> String {
     let line = |label, text: &str| line(screen, label, text);
+    let mut lines = match &page.promotion {
+        Some(promotion) => vec![
+            line("in sync", &in_sync(page, screen)),
+            line("stream", &phase(page)),
+            line("old primary", &promotion.summary),
+        ],
+        None => replication(page, screen),
+    };
+    lines.extend(alarms(page).iter().map(|alarm| {
+        let text = screen.wrapped(alarm, INDENT);
+        format!("{}     {text}", screen.doubtful("WARNING"))
+    }));
+    for (number, event) in page.events.iter().take(EVENTS).enumerate() {
+        let label = if number == 0 { "events" } else { "" };
+        lines.push(line(label, &happened(event)));
+    }
+    lines.join("\n")
+}
+
+fn replication(page: &Page, screen: Screen) -> Vec<String> {
+    let line = |label, text: &str| line(screen, label, text);
     let mut lines = vec![
         line("in sync", &in_sync(page, screen)),
         line("stream", &phase(page)),
@@ -36,15 +57,7 @@ pub(super) fn of(page: &Page, screen: Screen) -> String {
     }
     let rows = page.source.rows.iter().filter(|row| !row.is_warning);
     lines.extend(rows.map(|row| line(&row.label, &row.text)));
-    lines.extend(alarms(page).iter().map(|alarm| {
-        let text = screen.wrapped(alarm, INDENT);
-        format!("{}     {text}", screen.doubtful("WARNING"))
-    }));
-    for (number, event) in page.events.iter().take(EVENTS).enumerate() {
-        let label = if number == 0 { "events" } else { "" };
-        lines.push(line(label, &happened(event)));
-    }
-    lines.join("\n")
+    lines
 }
 
 pub(super) fn line(screen: Screen, label: &str, text: &str) -> String {
@@ -286,6 +299,7 @@ fn alarms(page: &Page) -> Vec<String> {
     let mut alarms: Vec<String> = warnings
         .map(|row| format!("{}: {}", row.label, row.text))
         .collect();
+    alarms.extend(page.promotion.iter().flat_map(|it| it.warnings.clone()));
     let fallback = page
         .ordered_writes
         .as_ref()

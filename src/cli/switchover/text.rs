@@ -55,7 +55,18 @@ pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<(
             Err(why) => writeln!(out, "primary  {endpoint}: {why}")?,
         }
     }
-    Ok(())
+    if known.primary.has_response() {
+        return Ok(());
+    }
+    let cause = match known.primary.members.is_empty() {
+        true => "--primary-endpoints is not set",
+        false => "no member responds, as in a network partition or with outdated URLs",
+    };
+    writeln!(
+        out,
+        "primary  NOT CHECKED: {cause}. If the primary still runs, both clusters will accept \
+         writes (split brain)"
+    )
 }
 
 /// Describes the entries that the standby lacks, and whether they are recovered or lost.
@@ -149,11 +160,6 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
         "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
         report.standby, report.primary, report.index, report.revision
     )?;
-    writeln!(
-        out,
-        "Running syncers of stream {:?} end by themselves now.",
-        report.stream
-    )?;
     match report.missing_at_least {
         _ if report.is_planned => {}
         Some(0) => writeln!(out, "Data loss: none that a surviving member knows of.")?,
@@ -175,11 +181,10 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
         )?;
     }
     if let Some(seconds) = report.seconds_without_writes {
-        writeln!(
-            out,
-            "Clients could not write for {seconds:.2} s. The old primary stays frozen, and still answers \
-             reads, with old values from now on: stop its members, or move all clients at once."
-        )?;
+        writeln!(out, "Clients could not write for {seconds:.2} s.")?;
+    }
+    if let Some(user) = &report.elevated_user {
+        writeln!(out, "WARNING: {}.", user.warning())?;
     }
     if report.is_open_to_anybody {
         writeln!(
@@ -210,6 +215,38 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
     }
     print_clients(report, out)
 }
+
+/// The result of `--on-open`, and the steps that finish the move.
+pub(super) fn print_old_primary(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
+    if let Some(hook) = &report.on_open {
+        let result = hook.error.as_deref().unwrap_or("succeeded");
+        writeln!(out, "\n--on-open {result} ({:.2} s)", hook.seconds)?;
+        for line in hook.output.lines() {
+            let line = line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}");
+            writeln!(out, "> {line}")?;
+        }
+    }
+    writeln!(out, "\nThe old primary:")?;
+    let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
+        (true, true) => &[STILL_SERVES, ALARMS, GUARDED, CLIENTS_LEFT],
+        (true, false) => &["is no longer guarded"],
+        (false, true) => &[KEEP_STOPPED, ALARMS, GUARDED],
+        (false, false) => &[KEEP_STOPPED, NOT_FENCED],
+    };
+    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))
+}
+
+const STILL_SERVES: &str = "is frozen, but still serves stale reads and renews leases: close the \
+    clients' connections to it, or stop its members";
+const ALARMS: &str = "accepts writes if its alarms are cleared: stop every job that disarms \
+    alarms there, as defragmentation jobs do";
+const GUARDED: &str = "is guarded by a running etcd-syncer that has --primary-endpoints, which \
+    freezes it when it accepts writes, and renews here the leases that clients still renew there";
+const CLIENTS_LEFT: &str = "has no clients left when `etcd-syncer status` lists no lease, and \
+    the metric etcd_debugging_mvcc_watch_stream_total is 0 on each of its members";
+const KEEP_STOPPED: &str = "must stay stopped, or out of the clients' reach";
+const NOT_FENCED: &str = "accepts writes if it returns (split brain). To have a running \
+    etcd-syncer freeze it then, run this command again with --fence-primary";
 
 fn print_clients(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "\nWhat clients must do:")?;

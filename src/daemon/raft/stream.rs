@@ -1,5 +1,6 @@
 //! Runs a stream: writes the learner's deliveries to the standby.
 
+use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::pipeline::{CommittedEntry, Judge};
 use crate::replay::capture::Capture;
 use crate::replica::standby::Etcd;
 use crate::replica::{self, Replica, state_file};
-use crate::status::Phase;
+use crate::status::{Phase, TOLD_AFTER};
 
 /// The values that stay the same for the life of the process.
 pub(super) struct StreamContext {
@@ -53,11 +54,15 @@ impl App {
     ) -> Result<Exit, Fatal> {
         super::unfinished::discard(&self.turn.config.data_dir).await;
         let (learner, mut source) = self.learner(session, replica.checkpoint(), inbox)?;
+        let current_from = &self.turn.board.replica.current_from;
+        current_from.send_replace(RaftIndex(u64::MAX));
         let stop = CancellationToken::new();
         let learner = tokio::spawn(learner.run(stop.clone()));
         let halt = tokio::select! {
             halt = Box::pin(self.replicate(session, &mut replica, &mut source)) => halt?,
             never = Box::pin(self.turn.answer_promotions()) => match never {},
+            never = Box::pin(self.turn.signal_leader_contact()) => match never {},
+            never = Box::pin(self.mark_old_entries()) => match never {},
         };
         if halt.is_some() {
             self.transport.set_muted(true);
@@ -215,6 +220,24 @@ impl App {
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 hurry.notify_waiters();
             }
+        }
+    }
+
+    /// Tells the replica how far the primary has committed, once that is known.
+    async fn mark_old_entries(&self) -> Infallible {
+        let board = &self.turn.board;
+        loop {
+            let is_polled =
+                (board.proof.borrow().as_ref()).is_some_and(|it| it.committed.is_some());
+            let times = {
+                let learner = board.learner.borrow();
+                learner.following_since.zip(learner.last_heard)
+            };
+            if is_polled || times.is_some_and(|(since, heard)| heard >= since + TOLD_AFTER) {
+                let committed = RaftIndex(board.committed());
+                board.replica.current_from.send_replace(committed);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 

@@ -251,7 +251,9 @@ impl Learning<'_> {
             Phase::Installing(None)
             | Phase::Waiting(_)
             | Phase::Contacting(_)
-            | Phase::Halted(_) => true,
+            | Phase::Halted(_)
+            | Phase::Promoting
+            | Phase::Promoted => true,
         }
     }
 

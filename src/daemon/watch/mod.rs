@@ -69,6 +69,7 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             never = Box::pin(stream.show()) => match never {},
             never = Box::pin(stream.answer_commands(was_raft)) => match never {},
             never = Box::pin(turn.answer_promotions()) => match never {},
+            never = Box::pin(turn.signal_leader_contact()) => match never {},
         };
         if let Some(path) = &turn.config.dump_state {
             state_file::write(path, replica.state())?;

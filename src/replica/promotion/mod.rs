@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -29,6 +30,7 @@ use crate::client::Wait;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Phase, Promotion, PromotionStep};
+use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::plan::{Write, list_max, nest};
 use crate::pipeline::reserved;
@@ -47,6 +49,8 @@ pub struct Promoting<S> {
     scope: Arc<Scope>,
     txn_ops_max: usize,
     kept: Kept,
+    /// Set by `promote --fence-primary`.
+    fences_primary: bool,
     /// Why a write waits, if one does.
     trouble: watch::Receiver<Option<String>>,
 }
@@ -97,6 +101,7 @@ impl<S: Standby> Replica<S> {
             scope: self.options.scope,
             txn_ops_max: self.txn_ops_max,
             kept: Kept::default(),
+            fences_primary: false,
             trouble: self.shown.trouble.subscribe(),
         };
         promoting.note(PromotionStep::Fenced, Vec::new()).await?;
@@ -130,6 +135,7 @@ impl<S: Standby> Promoting<S> {
             scope: Arc::new(scope),
             txn_ops_max,
             kept: Kept::default(),
+            fences_primary: false,
             trouble: receiver,
         };
         let step = promoting.record.step;
@@ -238,18 +244,50 @@ impl<S: Standby> Promoting<S> {
         Ok(Some(raised))
     }
 
-    /// Notes that clients may come.
+    /// Lets `run` freeze the old primary whenever it accepts writes, as after a switchover. Also
+    /// possible when the standby is open, unless the old primary was released since: false then.
+    pub async fn fence_primary(&mut self) -> Result<bool, WriteError> {
+        self.fences_primary = true;
+        if !self.record.is_open() {
+            return Ok(true);
+        }
+        let key = reserved::guard_key(&self.stream);
+        let stored = self.persist(async |this| this.standby().read(&key).await);
+        if stored.await?.is_none() {
+            return Ok(false);
+        }
+        self.note(PromotionStep::Open, vec![self.guard()]).await?;
+        Ok(true)
+    }
+
+    /// True if `run` may freeze the old primary of this open standby.
+    pub async fn is_primary_fenced(&mut self) -> Result<bool, Failure> {
+        let key = reserved::guard_key(&self.stream);
+        let stored = self.standby().read(&key).await?;
+        Ok(stored.is_some_and(|it| GuardPolicy::decode(&it.value) == GuardPolicy::Freeze))
+    }
+
+    fn guard(&self) -> Write {
+        let policy = match self.fences_primary || self.record.checkpoint.frozen.is_some() {
+            true => GuardPolicy::Freeze,
+            false => GuardPolicy::Alert,
+        };
+        let policy = Bytes::from_static(policy.encode());
+        Write::put(reserved::guard_key(&self.stream), policy)
+    }
+
+    /// Opens the standby for clients, and tells load balancers in the same transaction.
     pub async fn open(&mut self) -> Result<(), WriteError> {
+        let now = Bytes::from(unix_now().to_string());
+        let mut writes = vec![
+            Write::put(reserved::open_key(&self.stream), now),
+            self.guard(),
+        ];
         // Shared keys belong to the clients from now on.
-        let copies = self
-            .scope
-            .is_shared()
-            .then(|| reserved::copies(&self.stream));
-        self.note(
-            PromotionStep::Open,
-            copies.into_iter().map(Write::Delete).collect(),
-        )
-        .await
+        if self.scope.is_shared() {
+            writes.push(Write::Delete(reserved::copies(&self.stream)));
+        }
+        self.note(PromotionStep::Open, writes).await
     }
 }
 

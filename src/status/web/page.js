@@ -53,7 +53,8 @@ function flows(status) {
 
 function showWay(status, rates) {
   // The replica that writes has the figures.
-  for (const section of document.querySelectorAll(".of-the-writer")) section.hidden = status.phase === "waiting";
+  const isWriter = status.phase !== "waiting" && !status.promotion;
+  for (const section of document.querySelectorAll(".of-the-writer")) section.hidden = !isWriter;
   const shown = stations(status, rates).flatMap(({ name, flow, isStill, state, index, rows }) => {
     const values = rows.flatMap(([what, value]) => [element("dt", {}, what), element("dd", {}, value)]);
     const station = element("li", { class: "station", "data-state": state },

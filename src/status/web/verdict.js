@@ -10,6 +10,13 @@ function verdict(status) {
     const what = `${sentence(halted.reason)} Nothing is replicated until a person acts.`;
     return { state: "bad", word: "Halted", why: what };
   }
+  if (phase === "promoting") return { state: "busy", word: "Promoting", why: sentence(why) };
+  if (phase === "promoted") {
+    const { summary, warnings, old_primary: oldPrimary } = status.promotion;
+    const what = [`the old primary is ${summary}`, ...warnings].map(sentence).join(" ");
+    const word = oldPrimary === "writable" ? "Split brain" : "Promoted";
+    return { state: warnings.length ? "bad" : "calm", word, why: what };
+  }
   if (phase === "waiting" && status.not_ready) {
     return { state: "bad", word: "Could not take over", why: sentence(status.not_ready) };
   }
@@ -57,7 +64,7 @@ function evidence(proof) {
 
 // Label, value and a remark each.
 function facts(status, writes) {
-  if (status.phase === "waiting") return [];
+  if (status.phase === "waiting" || status.promotion) return [];
   const { lag, loss, headroom } = status;
   const shown = [
     lag.unknown ? ["Lag", "Unknown", ""] : ["Lag", lag.entries ? duration(lag.seconds) : "None", entries(lag.entries)],

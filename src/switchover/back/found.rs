@@ -110,10 +110,8 @@ impl RejoinOptions {
             known
         } else {
             if frozen_by.is_empty() && !is_dry && is_new {
-                // Up to 3.5 a new alarm has no effect beside an old one of its kind.
-                both.old.thaw(&both.old.half_frozen_by().await?).await?;
                 let member = freeze::member(both.new_id, &self.stream, fastrand::u16(..));
-                both.old.freeze(member).await?;
+                both.old.freeze_again(member).await?;
                 steps.done("froze the old primary: nobody can change it any more".to_owned());
                 found.old_revision = both.old.size().await?.0;
             }

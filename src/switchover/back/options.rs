@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::config::Client;
-use crate::switchover::{Clusters, Remains};
+use crate::switchover::Clusters;
 
 /// The two clusters, named by their new roles.
 #[derive(Clone, Debug)]
@@ -20,12 +20,6 @@ pub struct RejoinOptions {
 impl RejoinOptions {
     /// One of the two, as other verbs see a standby.
     pub(super) fn of(&self, cluster: &Client) -> Clusters {
-        Clusters {
-            standby: cluster.clone(),
-            stream: self.stream.clone(),
-            primary: None,
-            remains: Remains::default(),
-            force: false,
-        }
+        Clusters::of_standby(cluster.clone(), self.stream.clone())
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_client::{Txn, TxnOp};
 use tempfile::NamedTempFile;
 
 use super::found::{OldPrimary, OldPrimaryState, Task};
@@ -14,12 +15,13 @@ use crate::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
 use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
 use crate::exit::Fatal;
-use crate::ledger::checkpoint::Checkpoint;
+use crate::ledger::checkpoint::{Checkpoint, StreamRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, Rules};
 use crate::replica::install::Target;
+use crate::replica::standby::shared::stream_names;
 use crate::replica::standby::{Etcd, Standby as _};
-use crate::replica::{Rejoining, Shown, take_user_back};
+use crate::replica::{Rejoining, Shown, read_record, take_user_back};
 use crate::switchover::fetch;
 use crate::switchover::steps::{Done, Steps};
 
@@ -71,6 +73,7 @@ impl RejoinOptions {
             saved: found.saved,
             ..RejoinReport::default()
         };
+        Box::pin(self.release_guards(found.old)).await?;
         if let Task::Nothing(checkpoint) = found.task {
             steps.done("it is a standby already".to_owned());
             report.note(&checkpoint);
@@ -90,6 +93,21 @@ impl RejoinOptions {
         report.has_other_writers = self.has_other_writers(&mut keys).await?;
         report.steps = steps.into_done();
         Ok(report)
+    }
+
+    /// Tells the instances of every stream from the old primary not to freeze it again.
+    async fn release_guards(&self, old: ClusterId) -> Result<(), Fatal> {
+        let (_, mut new, _) = self.of(&self.primary).let_in().await?;
+        for stream in stream_names(new.cluster()).await? {
+            let record = read_record(&mut new, &stream).await?;
+            if let Some((Ok(StreamRecord::Promoted(promotion)), _)) = record
+                && promotion.checkpoint.primary == old
+            {
+                let delete = TxnOp::delete(reserved::guard_key(&stream), None);
+                new.cluster().txn(&Txn::new().and_then([delete])).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn fetch(&self) -> Result<(NamedTempFile, Target), Fatal> {

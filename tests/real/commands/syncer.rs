@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
 const SOON: Duration = Duration::from_secs(30);
 
 /// Files below `tests/real`, a test in each, and the commands that it runs.
-const ELSEWHERE: [(&str, &str, &[&str]); 14] = [
+const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     (
         "e2e/zookeeper/holds.rs",
         "an_empty_tree_or_another_ensemble_deletes_nothing",
@@ -51,6 +51,16 @@ const ELSEWHERE: [(&str, &str, &[&str]); 14] = [
         "e2e/back.rs",
         "clients_go_to_the_standby_and_back",
         &["promote --forget", "switch --back"],
+    ),
+    (
+        "e2e/old_primary.rs",
+        "a_lost_primary_that_returns_is_reported_and_frozen_only_on_request",
+        &["promote --fence-primary"],
+    ),
+    (
+        "e2e/old_primary.rs",
+        "a_thawed_primary_is_frozen_again_until_it_is_made_a_standby",
+        &["switch --back --dry-run"],
     ),
     (
         "e2e/check.rs",

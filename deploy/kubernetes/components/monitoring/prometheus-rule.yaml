@@ -8,13 +8,34 @@ spec:
     - name: etcd-syncer
       rules:
         - alert: EtcdSyncerNotInSync
-          expr: max by (namespace, job) (etcd_syncer_in_sync) == 0
+          expr: |
+            max by (namespace, job) (etcd_syncer_in_sync) == 0
+            unless on (namespace, job) etcd_syncer_phase{phase="promoted"} == 1
           for: 5m
           labels:
             severity: critical
           annotations:
             summary: Losing the primary now would lose writes, as the standby is not proven to follow it.
             runbook: not-in-sync.md
+
+        - alert: EtcdSyncerSplitBrain
+          expr: |
+            max by (namespace, job) (etcd_syncer_split_brain) == 1
+            or max by (namespace, job) (increase(etcd_syncer_old_primary_freezes_total[15m])) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: The old primary accepts writes, or did so until it was frozen again.
+            runbook: split-brain.md
+
+        - alert: EtcdSyncerClientsLeftBehind
+          expr: max by (namespace, job) (etcd_syncer_leases_left_behind) > 0
+          for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: Clients still renew {{ $value }} leases on the old primary.
+            runbook: clients-left-behind.md
 
         - alert: EtcdSyncerHalted
           expr: max by (namespace, job) (etcd_syncer_phase{phase="halted"}) == 1

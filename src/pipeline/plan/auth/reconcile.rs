@@ -25,6 +25,9 @@ pub struct Terms<'a> {
     pub ours: &'a str,
     pub access: Access,
     pub digest_key: &'a DigestKey,
+    /// The wanted state may be an old one, after which the primary enabled auth. A standby with
+    /// auth enabled then keeps it enabled, along with the user and the role root that it requires.
+    pub is_outdated: bool,
 }
 
 /// The way to the wanted state.
@@ -32,6 +35,8 @@ pub struct Terms<'a> {
 pub struct Plan {
     /// The calls to make, in this order.
     pub calls: Vec<AuthCall>,
+    /// Auth stays enabled only because of [`Terms::is_outdated`].
+    pub keeps_auth: bool,
     pub shortfall: Shortfall,
 }
 
@@ -60,6 +65,7 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
         is_ours_set: false,
     };
     draft.plan.shortfall.is_ours_taken = wanted.users().contains_key(terms.ours);
+    draft.plan.keeps_auth = terms.is_outdated && store.enabled && !wanted.is_enabled();
     draft.ours();
     draft.disable();
     draft.remove_users();
@@ -105,7 +111,14 @@ impl Draft<'_> {
     /// True for our own user, and for one that was made for the primary's user of this name.
     fn stays(&self, name: &str) -> bool {
         let wanted = self.wanted.users().get(name);
-        name == self.terms.ours || wanted.is_some_and(|user| self.given.is_made_for(name, user))
+        name == self.terms.ours
+            || self.is_kept_root(name)
+            || wanted.is_some_and(|user| self.given.is_made_for(name, user))
+    }
+
+    /// True for the name of the user and of the role that auth needs while it is kept enabled.
+    fn is_kept_root(&self, name: &str) -> bool {
+        self.plan.keeps_auth && name == ROOT
     }
 
     /// Our own user, with role root.
@@ -138,7 +151,8 @@ impl Draft<'_> {
         let store = &self.store;
         let root_is_another = store.users.contains_key(ROOT) && !self.stays(ROOT);
         let role_goes = store.roles.contains_key(ROOT) && !self.wanted.roles().contains_key(ROOT);
-        if store.enabled && (!self.wanted.is_enabled() || root_is_another || role_goes) {
+        let is_needed = !self.wanted.is_enabled() || root_is_another || role_goes;
+        if store.enabled && is_needed && !self.plan.keeps_auth {
             self.push(AuthCall::Disable);
         }
     }
@@ -155,7 +169,7 @@ impl Draft<'_> {
     fn remove_roles(&mut self) {
         let names: Vec<String> = self.store.roles.keys().cloned().collect();
         for name in names {
-            if self.wanted.roles().contains_key(&name) {
+            if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) {
                 continue;
             }
             let had_root = self.store.is_root(self.terms.ours);
@@ -254,6 +268,9 @@ impl Draft<'_> {
         let roles: BTreeSet<&String> = wanted.roles.iter().collect();
         let held = self.store.users.get(name).cloned().unwrap_or_default();
         for role in held.iter().filter(|role| !roles.contains(role)) {
+            if self.is_kept_root(name) && role == ROOT {
+                continue;
+            }
             self.push(AuthCall::RevokeRole {
                 user: name.to_owned(),
                 role: role.clone(),

@@ -1,0 +1,49 @@
+//! The options of `--on-open`, which `promote` and `switch` also read from the configuration file.
+
+use std::time::Duration;
+
+use super::period;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Moving clients")]
+pub struct HookArgs {
+    /// Shell command that moves the clients, such as by changing DNS or stopping the old members.
+    /// promote and switch run it as soon as the standby is open, with the facts in ON_OPEN_*
+    /// variables, and exit with 1 if it fails.
+    #[arg(long, env = "ETCD_SYNCER_ON_OPEN", value_name = "COMMAND")]
+    on_open: Option<String>,
+
+    /// Time after which that command is killed.
+    #[arg(
+        long,
+        env = "ETCD_SYNCER_ON_OPEN_TIMEOUT",
+        default_value = "30s",
+        value_parser = time_limit,
+        value_name = "TIME"
+    )]
+    on_open_timeout: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct Hook {
+    pub command: String,
+    pub timeout: Duration,
+}
+
+impl HookArgs {
+    #[must_use]
+    pub fn hook(&self) -> Option<Hook> {
+        self.on_open.clone().map(|command| Hook {
+            command,
+            timeout: self.on_open_timeout,
+        })
+    }
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    let limit = period(text).map_err(|error| error.to_string())?;
+    match limit.is_zero() {
+        true => Err("the command needs some time, such as 30s".to_owned()),
+        false => Ok(limit),
+    }
+}

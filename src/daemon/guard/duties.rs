@@ -1,0 +1,132 @@
+//! Decides whether a promoted instance still has work that keeps it from exiting. Pure.
+
+use std::time::{Duration, Instant};
+
+use crate::pipeline::freeze::GuardPolicy;
+
+/// An old primary without a quorum for this long counts as stopped; an election is shorter.
+const STOPPED_AFTER: Duration = Duration::from_secs(5);
+
+/// The latest finding about the old primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    Pending,
+    Unreachable {
+        since: Instant,
+    },
+    /// `can_thaw`: up to etcd 3.5, clearing NOSPACE alone ends the freeze.
+    Frozen {
+        can_thaw: bool,
+    },
+    Writable,
+    /// It was emptied, or is a standby now.
+    Reused,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Duties {
+    /// None once the old primary is released.
+    pub(super) policy: Option<GuardPolicy>,
+    finding: Finding,
+    was_frozen: bool,
+    has_endpoints: bool,
+    /// Clients renew leases on the old primary, or it is too early to tell.
+    pub(super) has_leases: bool,
+}
+
+impl Duties {
+    /// `was_frozen`: after a switchover.
+    pub(super) fn new(was_frozen: bool, policy: Option<GuardPolicy>, has_endpoints: bool) -> Self {
+        Self {
+            policy,
+            finding: Finding::Pending,
+            was_frozen,
+            has_endpoints,
+            has_leases: true,
+        }
+    }
+
+    pub(super) fn finding(&self) -> Finding {
+        self.finding
+    }
+
+    pub(super) fn note(&mut self, finding: Finding) {
+        self.was_frozen |= matches!(finding, Finding::Frozen { .. });
+        if !matches!(
+            (self.finding, finding),
+            (Finding::Unreachable { .. }, Finding::Unreachable { .. })
+        ) {
+            self.finding = finding;
+        }
+    }
+
+    pub(super) fn are_over(&self, now: Instant) -> bool {
+        let Some(policy) = self.policy.filter(|_| self.has_endpoints) else {
+            return true;
+        };
+        let freezes = policy == GuardPolicy::Freeze;
+        match self.finding {
+            Finding::Pending => false,
+            Finding::Reused => true,
+            Finding::Unreachable { since } if self.was_frozen => {
+                now.saturating_duration_since(since) >= STOPPED_AFTER
+            }
+            // A lost primary may return at any time.
+            Finding::Unreachable { .. } => !freezes,
+            Finding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
+            Finding::Writable => !(self.has_leases || freezes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_stays_while_the_old_primary_can_mislead_clients() {
+        let now = Instant::now();
+        let (lost, later) = (Finding::Unreachable { since: now }, now + STOPPED_AFTER);
+        let frozen = |can_thaw| Finding::Frozen { can_thaw };
+        let (alert, freeze) = (Some(GuardPolicy::Alert), Some(GuardPolicy::Freeze));
+        for (is_planned, policy, findings, has_leases, at, is_over) in [
+            (true, freeze, &[][..], false, later, false),
+            (true, freeze, &[frozen(false)], false, now, true),
+            (true, freeze, &[frozen(false)], true, later, false),
+            (true, freeze, &[frozen(true)], false, later, false),
+            (true, freeze, &[frozen(true), lost], true, now, false),
+            (true, freeze, &[frozen(true), lost], true, later, true),
+            (true, freeze, &[Finding::Writable], false, later, false),
+            (true, freeze, &[Finding::Reused], true, now, true),
+            (true, None, &[frozen(true)], true, now, true),
+            (false, alert, &[lost], true, now, true),
+            (false, alert, &[Finding::Writable], false, now, true),
+            (false, alert, &[Finding::Writable], true, now, false),
+            (false, freeze, &[lost], false, later, false),
+            (
+                false,
+                freeze,
+                &[lost, frozen(true), lost],
+                false,
+                later,
+                true,
+            ),
+        ] {
+            let mut duties = Duties::new(is_planned, policy, true);
+            findings.iter().for_each(|finding| duties.note(*finding));
+            duties.has_leases = has_leases;
+            assert_eq!(duties.are_over(at), is_over, "{duties:?}");
+        }
+        assert!(Duties::new(true, freeze, false).are_over(now));
+    }
+
+    #[test]
+    fn an_outage_counts_from_its_first_finding() {
+        let now = Instant::now();
+        let mut duties = Duties::new(true, Some(GuardPolicy::Freeze), true);
+        for since in [now, now + STOPPED_AFTER] {
+            duties.note(Finding::Unreachable { since });
+        }
+        assert!(duties.are_over(now + STOPPED_AFTER));
+    }
+}

@@ -1,0 +1,306 @@
+//! The work of `run` once a promotion has ended replication: it outlives the promoting command,
+//! and guards the old primary. IO.
+//!
+//! ```text
+//! replication ends --> promoting --> promoted: guard the old primary --> exit (or stay)
+//!        ^                 |                         |
+//!        +---- aborted ----+---- made a standby again by `switch --back`
+//! ```
+//!
+//! The promotion leaves the permission to guard in a key of the new cluster, and `switch --back`
+//! and `promote --forget` delete that key. So a restarted or second instance acts alike.
+
+mod duties;
+mod leases;
+mod old_primary;
+mod renewals;
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::duties::Duties;
+use super::process::Process;
+use crate::client::{Cluster, Failure, Role, Wait};
+use crate::config::{AfterPromotion, Client};
+use crate::etcd::ids::ClusterId;
+use crate::exit::{Exit, Fatal};
+use crate::ledger::checkpoint::{Promotion, StreamRecord};
+use crate::pipeline::freeze::GuardPolicy;
+use crate::pipeline::reserved;
+use crate::replica::standby::{Etcd, Guard, Leases as _, Standby as _};
+use crate::replica::{Signal, lock, read_record};
+use crate::status::{OldPrimaryState, Phase, PromotionPage};
+use crate::switchover::Clusters;
+
+/// Short leases must be renewed within a second of the opening.
+const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
+const POLL_WHILE_PROMOTED: Duration = Duration::from_millis(500);
+/// How long the standby may take to say whether a promotion is the cause of the end.
+const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+/// Each attempt to log in costs the cluster a bcrypt hash.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// `switch --back` has finished when the checkpoint has not changed for this long.
+const REJOINED_AFTER: Duration = Duration::from_secs(10);
+
+pub(super) enum Next {
+    Replicate,
+    End(Result<Exit, Fatal>),
+}
+
+/// One reading of the stream's records in the standby.
+struct Records {
+    record: Option<(StreamRecord, Guard)>,
+    /// `promote` or `switch` is running.
+    has_command: bool,
+    is_locked: bool,
+    policy: Option<GuardPolicy>,
+}
+
+/// The former standby, as whichever of the stream's two users it accepts.
+struct NewPrimary {
+    clusters: Clusters,
+    session: Option<(Client, Etcd, ClusterId)>,
+}
+
+/// The state that the guard's tasks share.
+struct Context<'a> {
+    new_primary: Client,
+    new_id: ClusterId,
+    old_id: ClusterId,
+    stream: &'a str,
+    page: &'a watch::Sender<PromotionPage>,
+    duties: watch::Sender<Duties>,
+}
+
+impl NewPrimary {
+    async fn read(&mut self) -> Result<Records, Failure> {
+        let session = match self.session.take() {
+            Some(session) => session,
+            None => Box::pin(self.clusters.let_in()).await?,
+        };
+        let (client, mut etcd, id) = session;
+        let stream = &self.clusters.stream;
+        // The signal first: a command lowers it only after its last write.
+        let has_command = Signal::Promoting.is_raised(&mut etcd, stream).await?;
+        let record = match read_record(&mut etcd, stream).await? {
+            Some((record, guard)) => {
+                let record = record.map_err(|why| Failure::Refused(why.to_string()))?;
+                Some((record, guard))
+            }
+            None => None,
+        };
+        let policy = etcd.read(&reserved::guard_key(stream)).await?;
+        let is_locked = etcd.is_granted(lock::lease_of(stream)).await?;
+        self.session = Some((client, etcd, id));
+        Ok(Records {
+            record,
+            has_command,
+            is_locked,
+            policy: policy.map(|stored| GuardPolicy::decode(&stored.value)),
+        })
+    }
+}
+
+impl Records {
+    fn promotion(&self) -> Option<&Promotion> {
+        match &self.record {
+            Some((StreamRecord::Promoted(promotion), _)) => Some(promotion),
+            Some((StreamRecord::Following(_), _)) | None => None,
+        }
+    }
+}
+
+impl Context<'_> {
+    fn new_cluster(&self) -> Cluster {
+        self.new_primary.cluster(Role::STANDBY, Duration::ZERO)
+    }
+}
+
+impl Process {
+    /// Decides what follows the end of replication, which is passed on unless a promotion caused it.
+    pub(super) async fn after_replication(&self, ended: Result<Exit, Fatal>) -> Next {
+        let exit = ended.as_ref().map_or_else(|fatal| fatal.exit, |exit| *exit);
+        let causes = [Exit::Fenced, Exit::StandbyNotEmpty, Exit::StandbyRefuses];
+        if !causes.contains(&exit) {
+            return Next::End(ended);
+        }
+        let following = Box::pin(self.follow_promotion(exit, ended));
+        let next = self.stop.run_until_cancelled(following).await;
+        self.board.promotion.send_replace(PromotionPage::default());
+        next.unwrap_or(Next::End(Ok(Exit::Ok)))
+    }
+
+    async fn follow_promotion(&self, exit: Exit, ended: Result<Exit, Fatal>) -> Next {
+        let standby = self.config.standby.clone();
+        let mut new = NewPrimary {
+            clusters: Clusters::of_standby(standby, self.config.replica.stream.clone()),
+            session: None,
+        };
+        let records = first_reading(&mut new).await;
+        let is_promoting = |records: &Records| {
+            records.promotion().is_some() || (records.has_command && exit == Exit::Fenced)
+        };
+        let Some(mut records) = records.filter(is_promoting) else {
+            if matches!(ended, Ok(Exit::Fenced)) {
+                tracing::error!("exiting: another process has taken the stream");
+            }
+            return Next::End(ended);
+        };
+        self.board.clear();
+        self.board.phase.send_replace(Phase::Promoting);
+        tracing::info!("the standby is being promoted");
+        let promotion = loop {
+            match records.promotion() {
+                Some(promotion) if promotion.is_open() => break promotion.clone(),
+                None if !records.has_command => {
+                    tracing::info!("the promotion was aborted: resuming replication");
+                    return Next::Replicate;
+                }
+                Some(_) | None => sleep(POLL_WHILE_PROMOTING).await,
+            }
+            let Some(next) = self.read_until_done(&mut new).await else {
+                return Next::End(ended);
+            };
+            records = next;
+        };
+        self.board.phase.send_replace(Phase::Promoted);
+        tracing::info!("the standby was promoted, and is open for clients");
+        if Box::pin(self.guard(&mut new, &promotion, records)).await {
+            tracing::info!("the cluster is a standby again: resuming replication");
+            return Next::Replicate;
+        }
+        tracing::info!("exiting: the standby was promoted, and nothing is left to guard");
+        Next::End(if exit == Exit::Fenced {
+            Ok(exit)
+        } else {
+            ended
+        })
+    }
+
+    /// Retries until the records are read. None if the cluster refuses both users and the process
+    /// is not meant to stay, as when a promotion has enabled auth and there is no login.
+    async fn read_until_done(&self, new: &mut NewPrimary) -> Option<Records> {
+        let mut refused_since = None;
+        loop {
+            let read = new.read().await;
+            let error = read.as_ref().err().map(ToString::to_string);
+            self.board.promotion.send_modify(|page| {
+                if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
+                    tracing::info!(error, "cannot read the state of the promotion, retrying");
+                }
+                page.error = error;
+            });
+            match read {
+                Ok(records) => return Some(records),
+                // A promotion replaces the stream's user, so one refusal is expected.
+                Err(Failure::Refused(why))
+                    if self.config.after_promotion == AfterPromotion::Exit =>
+                {
+                    let since = *refused_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() > FIRST_RESPONSE_WITHIN {
+                        tracing::warn!(reason = why, "the old primary cannot be guarded");
+                        return None;
+                    }
+                }
+                Err(_) => refused_since = None,
+            }
+            sleep(refused_since.map_or(POLL_WHILE_PROMOTED, |_| RETRY_AFTER)).await;
+        }
+    }
+
+    /// Guards the old primary until the process may exit (false), or the promoted cluster is a
+    /// standby again (true).
+    async fn guard(&self, new: &mut NewPrimary, promotion: &Promotion, records: Records) -> bool {
+        let Some((new_primary, _, new_id)) = &new.session else {
+            return false;
+        };
+        let is_planned = promotion.checkpoint.frozen.is_some();
+        let has_endpoints = self.config.primary.is_some();
+        let context = Context {
+            new_primary: new_primary.clone(),
+            new_id: *new_id,
+            old_id: promotion.checkpoint.primary,
+            stream: &self.config.replica.stream,
+            page: &self.board.promotion,
+            duties: watch::Sender::new(Duties::new(is_planned, records.policy, has_endpoints)),
+        };
+        self.board.standby.send_replace(Some(context.new_id));
+        tokio::select! {
+            is_standby = Box::pin(self.supervise(new, &context, records)) => is_standby,
+            never = Box::pin(self.run_duties(&context)) => match never {},
+        }
+    }
+
+    /// Runs the two guards for as long as the promoted cluster has the key that asks for them.
+    async fn run_duties(&self, context: &Context<'_>) -> Infallible {
+        let mut duties = context.duties.subscribe();
+        loop {
+            let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
+            let Some(primary) = &self.config.primary else {
+                tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
+                show(OldPrimaryState::Unknown);
+                return std::future::pending().await;
+            };
+            if duties.borrow().policy.is_none() {
+                show(OldPrimaryState::Released);
+            }
+            // The sender is in `context`, so both waits end with a value.
+            drop(duties.wait_for(|duties| duties.policy.is_some()).await);
+            let members = old_primary::Members::new(primary);
+            let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
+            tokio::select! {
+                never = Box::pin(old_primary::guard(context, &members)) => match never {},
+                never = Box::pin(leases::guard(context, &members)) => match never {},
+                () = released => tracing::info!("the old primary is no longer guarded"),
+            }
+        }
+    }
+
+    async fn supervise(&self, new: &mut NewPrimary, context: &Context<'_>, first: Records) -> bool {
+        let mut records = first;
+        let mut unchanged: Option<(Guard, Instant)> = None;
+        loop {
+            let policy = records.policy;
+            context.duties.send_modify(|duties| duties.policy = policy);
+            let freezes = policy == Some(GuardPolicy::Freeze) && self.config.primary.is_some();
+            context.page.send_modify(|page| page.keeps_frozen = freezes);
+            let is_over = !records.has_command && context.duties.borrow().are_over(Instant::now());
+            if is_over && self.config.after_promotion == AfterPromotion::Exit {
+                return false;
+            }
+            if let Some((StreamRecord::Following(_), guard)) = &records.record {
+                unchanged = unchanged.filter(|(before, _)| before == guard);
+                let (_, since) = unchanged.get_or_insert_with(|| (guard.clone(), Instant::now()));
+                if records.is_locked || since.elapsed() > REJOINED_AFTER {
+                    return true;
+                }
+            }
+            sleep(POLL_WHILE_PROMOTED).await;
+            match self.read_until_done(new).await {
+                Some(next) => records = next,
+                None => return false,
+            }
+        }
+    }
+}
+
+/// None if the standby cannot say whether it is being promoted.
+async fn first_reading(new: &mut NewPrimary) -> Option<Records> {
+    let mut wait = Wait::new(FIRST_RESPONSE_WITHIN);
+    // A promotion may replace the user between a login and a read.
+    let mut refusals_left = 1;
+    loop {
+        let failure = match new.read().await {
+            Ok(records) => return Some(records),
+            Err(failure) => failure,
+        };
+        refusals_left -= i32::from(matches!(failure, Failure::Refused(_)));
+        if refusals_left < 0 || !wait.again("the standby", &failure).await {
+            tracing::debug!(%failure, "cannot tell whether the standby was promoted");
+            return None;
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Infers from the remaining TTLs on the old primary which leases are still renewed there. Pure.
+//!
+//! etcd reports whole seconds, so each observation bounds the expiry to about a second. A lease was
+//! renewed when its earliest possible expiry is after the latest possible one seen before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use crate::etcd::ids::{LeaseId, Term};
+
+/// With a TTL up to this many seconds, a lease could expire in the new primary before a renewal is
+/// evident. It is renewed there for as long as it lives on the old primary.
+const SHORT_TTL: i64 = 6;
+/// Observations per TTL, and the limits of the interval.
+const OBSERVATIONS: u32 = 10;
+const INTERVAL_MIN: Duration = Duration::from_millis(250);
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A lease that was not renewed for this long does not keep the process from exiting. Clients renew
+/// after a third of the TTL, so this covers a TTL of 75 s.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A response to `LeaseTimeToLive`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Observation {
+    pub(super) sent: Instant,
+    pub(super) received: Instant,
+    /// In seconds, rounded towards zero; negative once expired, as a frozen cluster revokes nothing.
+    pub(super) remaining: i64,
+    pub(super) granted: i64,
+    pub(super) term: Term,
+}
+
+#[derive(Debug)]
+pub(super) struct Renewals {
+    all: Vec<LeaseId>,
+    /// The next observation of each lease that may be alive on the old primary.
+    schedule: BTreeSet<(Instant, LeaseId)>,
+    watched: BTreeMap<LeaseId, Watched>,
+    left_behind: BTreeSet<LeaseId>,
+    /// Leases to renew in the new primary.
+    owed: BTreeSet<LeaseId>,
+    term: Option<Term>,
+    watched_since: Instant,
+    is_suspended: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Watched {
+    due: Instant,
+    /// Without a renewal the lease expires before this time; none before the first observation.
+    expires_by: Option<Instant>,
+}
+
+impl Renewals {
+    pub(super) fn new(all: Vec<LeaseId>, now: Instant) -> Self {
+        Self {
+            all,
+            schedule: BTreeSet::new(),
+            watched: BTreeMap::new(),
+            left_behind: BTreeSet::new(),
+            owed: BTreeSet::new(),
+            term: None,
+            watched_since: now,
+            is_suspended: true,
+        }
+    }
+
+    /// The old primary is unreachable, so no client is known to renew a lease there.
+    pub(super) fn suspend(&mut self) {
+        self.is_suspended = true;
+        self.left_behind.clear();
+    }
+
+    /// Forgets all expiries. A new leader gives every lease its full TTL, also an expired one.
+    fn restart(&mut self, now: Instant) {
+        let (due, expires_by) = (now, None);
+        let watched = self.all.iter().map(|id| (*id, Watched { due, expires_by }));
+        self.watched = watched.collect();
+        self.schedule = self.all.iter().map(|id| (now, *id)).collect();
+        (self.watched_since, self.is_suspended) = (now, false);
+    }
+
+    /// The leases to observe now, the most overdue first.
+    pub(super) fn due(&mut self, now: Instant, most: usize) -> Vec<LeaseId> {
+        if self.is_suspended {
+            self.restart(now);
+        }
+        let due = self.schedule.iter().take_while(|(due, _)| *due <= now);
+        due.take(most).map(|(_, lease)| *lease).collect()
+    }
+
+    /// `seen` is none for a lease that the old primary does not have.
+    pub(super) fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
+        if let Some(seen) = seen
+            && self
+                .term
+                .replace(seen.term)
+                .is_some_and(|it| it != seen.term)
+        {
+            self.restart(seen.received);
+        }
+        let Some(before) = self.watched.remove(&lease) else {
+            return;
+        };
+        self.schedule.remove(&(before.due, lease));
+        let Some(seen) = seen.filter(|seen| seen.remaining >= 0) else {
+            self.left_behind.remove(&lease);
+            return;
+        };
+        let remaining = seconds(seen.remaining.min(seen.granted));
+        let latest = seen.received + remaining + SECOND;
+        // A remaining TTL of 0 also stands for up to a second after the expiry.
+        let is_later = |by: Instant| seen.remaining > 0 && seen.sent + remaining > by;
+        let expires_by = match before.expires_by {
+            Some(by) if !is_later(by) && seen.remaining <= seen.granted => by.min(latest),
+            earlier => {
+                self.owed.insert(lease);
+                // More than the granted TTL comes from a new leader, not from a client.
+                if earlier.is_some() && seen.remaining <= seen.granted {
+                    self.left_behind.insert(lease);
+                }
+                latest
+            }
+        };
+        if seen.granted <= SHORT_TTL && seen.remaining > 0 {
+            self.owed.insert(lease);
+        }
+        let interval = (seconds(seen.granted) / OBSERVATIONS).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let (due, expires_by) = (seen.sent + interval, Some(expires_by));
+        self.schedule.insert((due, lease));
+        self.watched.insert(lease, Watched { due, expires_by });
+    }
+
+    /// The leases to renew in the new primary.
+    pub(super) fn owed(&self) -> Vec<LeaseId> {
+        self.owed.iter().copied().collect()
+    }
+
+    pub(super) fn clear_owed(&mut self) {
+        self.owed.clear();
+    }
+
+    /// True from a renewal on the old primary until the lease expires there.
+    pub(super) fn is_left_behind(&self, lease: LeaseId) -> bool {
+        self.left_behind.contains(&lease)
+    }
+
+    pub(super) fn left_behind(&self) -> usize {
+        self.left_behind.len()
+    }
+
+    /// True while a client renews a lease on the old primary, or it is too early to tell.
+    pub(super) fn needs_guard(&self, now: Instant) -> bool {
+        let is_early = now.saturating_duration_since(self.watched_since) < ABANDONED_AFTER;
+        self.is_suspended || !self.left_behind.is_empty() || (is_early && !self.watched.is_empty())
+    }
+}
+
+/// etcd grants at most 9,000,000,000 s.
+fn seconds(count: i64) -> Duration {
+    Duration::from_secs(count.clamp(0, 9_000_000_000).unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: LeaseId = LeaseId(7);
+    const STEP_MS: i64 = 50;
+
+    /// One lease on both clusters, in milliseconds from the opening of the new primary.
+    struct Simulation {
+        start: Instant,
+        renewals: Renewals,
+        ttl: i64,
+        term: Term,
+        now: i64,
+        old_expiry: i64,
+        new_expiry: i64,
+    }
+
+    impl Simulation {
+        /// The client last renewed the lease `age` ms before the opening.
+        fn new(ttl: i64, age: i64) -> Self {
+            let start = Instant::now();
+            Self {
+                start,
+                renewals: Renewals::new(vec![LEASE], start),
+                ttl,
+                term: Term(2),
+                // The guard starts a little after the opening.
+                now: 300,
+                old_expiry: ttl * 1_000 - age,
+                new_expiry: ttl * 1_000,
+            }
+        }
+
+        fn at(&self, ms: i64) -> Instant {
+            self.start + Duration::from_millis(ms.unsigned_abs())
+        }
+
+        fn step(&mut self) {
+            self.now += STEP_MS;
+            let sent = self.at(self.now);
+            for lease in self.renewals.due(sent, 10) {
+                let seen = Observation {
+                    sent,
+                    received: self.at(self.now + 40),
+                    remaining: (self.old_expiry - self.now - 20) / 1_000,
+                    granted: self.ttl,
+                    term: self.term,
+                };
+                self.renewals.observe(lease, Some(seen));
+            }
+            if !self.renewals.owed().is_empty() && self.new_expiry > self.now {
+                self.new_expiry = self.now + self.ttl * 1_000;
+            }
+            self.renewals.clear_owed();
+        }
+    }
+
+    #[test]
+    fn a_lease_that_is_renewed_on_the_old_primary_never_expires_in_the_new_one() {
+        for ttl in (2..=20).chain([30, 60, 300]) {
+            for period in [100, ttl * 1_000 / 3, ttl * 1_000 / 2] {
+                for age in (0..8).map(|eighth| period * eighth / 8) {
+                    let mut it = Simulation::new(ttl, age);
+                    let mut next = period - age;
+                    while it.now < ttl * 5_000 {
+                        while next <= it.now {
+                            it.old_expiry = next + ttl * 1_000;
+                            next += period;
+                        }
+                        it.step();
+                        let margin = it.new_expiry - it.now;
+                        assert!(
+                            margin >= 1_000,
+                            "{ttl} s, every {period} ms, {age}: {margin}"
+                        );
+                    }
+                    assert!(it.renewals.is_left_behind(LEASE), "{ttl} {period} {age}");
+                    assert!(it.renewals.needs_guard(it.at(it.now)));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_lease_that_nobody_renews_expires_and_is_not_reported() {
+        for ttl in (2..=20).chain([60]) {
+            for age in (0..10).map(|tenth| ttl * 100 * tenth) {
+                let mut it = Simulation::new(ttl, age);
+                while it.now < ttl * 2_000 + 2_000 {
+                    it.step();
+                    assert_eq!(it.renewals.left_behind(), 0, "{ttl} {age}");
+                }
+                let limit = if ttl <= SHORT_TTL { 2 * ttl } else { ttl + 1 };
+                assert!(it.new_expiry <= limit * 1_000, "{ttl} {age}");
+                assert!(!it.renewals.needs_guard(it.at(it.now)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_new_leader_is_not_taken_for_a_client() {
+        let mut it = Simulation::new(60, 0);
+        while it.now < 20_000 {
+            it.step();
+        }
+        (it.term, it.old_expiry) = (Term(3), it.now + 61_000);
+        while it.now < 70_000 {
+            it.step();
+            assert_eq!(it.renewals.left_behind(), 0);
+        }
+        assert!(it.new_expiry + 1_000 >= it.old_expiry);
+        assert!(!it.renewals.needs_guard(it.at(it.now)), "it is abandoned");
+    }
+
+    #[test]
+    fn a_stopped_primary_has_no_clients() {
+        let mut it = Simulation::new(10, 0);
+        while !it.renewals.is_left_behind(LEASE) {
+            it.old_expiry = it.now + 10_000;
+            it.step();
+        }
+        it.renewals.suspend();
+        assert_eq!(it.renewals.left_behind(), 0);
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the ways in which a promotion would give a client more access than the primary did. IO.
+
+use itertools::Itertools as _;
+
+use super::clusters::Clusters;
+use super::known::Assessment;
+use crate::exit::Fatal;
+use crate::pipeline::plan::auth::{Access, ROOT};
+use crate::pipeline::resolve::AuthState;
+use crate::replica::standby::Auth as _;
+use crate::replica::{Wanted, known};
+
+/// A user of the primary that etcd-syncer logs in as, by a certificate that an application uses
+/// too. The standby's user of that name has role root, and a promotion cannot replace it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct ElevatedUser {
+    pub name: String,
+    /// Its roles on the primary.
+    pub roles: Vec<String>,
+}
+
+impl ElevatedUser {
+    pub(super) fn find(primary: &AuthState, name: &str, access: Access) -> Option<Self> {
+        let user = primary.users().get(name)?;
+        let is_root = user.roles.iter().any(|role| role == ROOT);
+        (access == Access::Certificate && primary.is_enabled() && !is_root).then(|| Self {
+            name: name.to_owned(),
+            roles: user.roles.clone(),
+        })
+    }
+
+    #[must_use]
+    pub fn warning(&self) -> String {
+        let roles = self.roles.iter().map(|role| format!("{role:?}")).join(", ");
+        format!(
+            "user {:?} has role root in the standby, because --standby-cert has its name; on the \
+             primary its roles are [{roles}]. Once etcd-syncer has exited, grant the user those \
+             roles and revoke root. To avoid this, give etcd-syncer a certificate of its own",
+            self.name
+        )
+    }
+}
+
+/// The same before a promotion, from the ledger of the running stream.
+pub async fn elevated_user(
+    clusters: &Clusters,
+    assessment: &Assessment,
+) -> Result<Option<ElevatedUser>, Fatal> {
+    let (ours, checkpoint) = (&clusters.standby, &assessment.checkpoint);
+    let has_users = checkpoint.is_whole() && !checkpoint.scope.mode.is_shared();
+    if ours.access != Access::Certificate || assessment.promotion.is_some() || !has_users {
+        return Ok(None);
+    }
+    let (mut standby, _) = clusters.standby().await?;
+    if !standby.is_auth_enabled().await? {
+        return Ok(None);
+    }
+    let recorded = known(&mut standby, &clusters.stream, Wanted::Leases).await?;
+    let primary = recorded.state.auth();
+    Ok(ElevatedUser::find(primary, &ours.user, ours.access))
+}

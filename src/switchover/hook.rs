@@ -1,0 +1,176 @@
+//! `--on-open`: runs the operator's command that moves the clients. IO.
+
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::config::Hook;
+use crate::exit::{Exit, Fatal};
+
+const SHELL: &str = "/bin/sh";
+/// The report keeps the end of the output.
+const OUTPUT_BYTES_MAX: usize = 16 << 10;
+/// A process that the command left in the background may keep the output open.
+const OUTPUT_ENDS_WITHIN: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct HookReport {
+    /// None if the command was killed or never started.
+    pub exit_code: Option<i32>,
+    /// None if the command succeeded.
+    pub error: Option<String>,
+    /// Standard output and standard error.
+    pub output: String,
+    pub seconds: f64,
+}
+
+impl HookReport {
+    pub(super) fn not_run(why: &str) -> Self {
+        Self {
+            exit_code: None,
+            error: Some(format!("was not run: {why}")),
+            output: String::new(),
+            seconds: 0.0,
+        }
+    }
+}
+
+/// Fails if there is no shell, or the command has a syntax error. Does not run the command.
+pub(super) async fn check(hook: &Hook) -> Result<(), Fatal> {
+    let mut shell = Command::new(SHELL);
+    shell.args(["-n", "-c", "--", &hook.command]);
+    let why = match shell.stdin(Stdio::null()).output().await {
+        Ok(checked) if checked.status.success() => return Ok(()),
+        Ok(checked) => String::from_utf8_lossy(&checked.stderr).trim().to_owned(),
+        Err(error) => format!("cannot run {SHELL}: {error}"),
+    };
+    Err(Fatal::new(Exit::Usage, format!("--on-open: {why}")))
+}
+
+/// Runs the command with these variables, and kills its process group at the time limit.
+pub(super) async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport {
+    let (started, mut output) = (Instant::now(), Vec::new());
+    let ended = execute(hook, variables, &mut output).await;
+    let error = match &ended {
+        Ok(Some(status)) if status.success() => None,
+        Ok(Some(status)) => Some(format!("failed with {status}")),
+        Ok(None) => Some(format!(
+            "was killed after {} (--on-open-timeout)",
+            humantime::format_duration(hook.timeout)
+        )),
+        Err(error) => Some(format!("could not be run: {error}")),
+    };
+    HookReport {
+        exit_code: ended.ok().flatten().and_then(|status| status.code()),
+        error,
+        output: String::from_utf8_lossy(&output).into_owned(),
+        seconds: started.elapsed().as_secs_f64(),
+    }
+}
+
+/// The exit status; none after the time limit.
+async fn execute(
+    hook: &Hook,
+    variables: &[(&str, String)],
+    output: &mut Vec<u8>,
+) -> io::Result<Option<ExitStatus>> {
+    let (writer, reader) = pipe::pipe()?;
+    let writer = writer.into_blocking_fd()?;
+    let mut child = Command::new(SHELL)
+        .args(["-c", "--", &hook.command])
+        .envs(variables.iter().map(|(name, value)| (name, value)))
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .process_group(0)
+        .spawn()?;
+    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    let mut reading = std::pin::pin!(read_end(reader, output));
+    let mut waiting = std::pin::pin!(timeout(hook.timeout, child.wait()));
+    let (ended, is_read) = tokio::select! {
+        ended = &mut waiting => (ended, false),
+        read = &mut reading => {
+            let ended = waiting.await;
+            read?;
+            (ended, true)
+        }
+    };
+    if let (Err(_), Some(group)) = (&ended, group) {
+        kill_process_group(group, Signal::KILL)?;
+    }
+    if !is_read && let Ok(read) = timeout(OUTPUT_ENDS_WITHIN, reading).await {
+        read?;
+    }
+    ended.ok().transpose()
+}
+
+async fn read_end(mut reader: pipe::Receiver, output: &mut Vec<u8>) -> io::Result<()> {
+    while reader.read_buf(output).await? > 0 {
+        output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hook(command: &str) -> Hook {
+        Hook {
+            command: command.to_owned(),
+            timeout: Duration::from_secs(20),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_report_has_both_outputs_and_the_exit_code() {
+        let variables = [("NAME", "a; b".to_owned())];
+        let report = run(&hook("echo \"$NAME\"; echo bad >&2; exit 3"), &variables).await;
+        assert_eq!(report.output, "a; b\nbad\n");
+        assert_eq!(report.exit_code, Some(3));
+        assert!(report.error.is_some_and(|error| error.contains('3')));
+    }
+
+    #[tokio::test]
+    async fn only_the_end_of_a_long_output_is_kept() {
+        let report = run(&hook("seq 100000"), &[]).await;
+        assert_eq!((report.exit_code, report.error), (Some(0), None));
+        assert_eq!(report.output.len(), OUTPUT_BYTES_MAX);
+        assert!(report.output.ends_with("\n100000\n"));
+    }
+
+    #[tokio::test]
+    async fn a_command_that_hangs_is_killed_with_its_children() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("survived");
+        let hook = Hook {
+            timeout: Duration::from_millis(300),
+            ..hook("(sleep 2; touch \"$FILE\") & sleep 60")
+        };
+        let report = run(&hook, &[("FILE", file.display().to_string())]).await;
+        assert_eq!(report.exit_code, None);
+        assert!(report.error.is_some_and(|error| error.contains("killed")));
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        assert!(!file.exists());
+    }
+
+    #[tokio::test]
+    async fn a_background_process_does_not_hold_up_the_report() {
+        let report = run(&hook("sleep 15 & echo done"), &[]).await;
+        assert_eq!((report.exit_code, &*report.output), (Some(0), "done\n"));
+        assert!(report.seconds < 10.0, "{report:?}");
+    }
+
+    #[tokio::test]
+    async fn a_syntax_error_is_found_without_running_the_command() {
+        check(&hook("exit 1")).await.unwrap();
+        let error = check(&hook("echo \"open")).await.unwrap_err();
+        assert_eq!(error.exit, Exit::Usage);
+    }
+}

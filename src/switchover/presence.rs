@@ -1,0 +1,69 @@
+//! Tells running instances that `promote` or `switch` is at work. In a container the command dies
+//! with `run`, so `run` must not exit before the command has. IO.
+
+use std::time::Duration;
+
+use tokio_util::task::AbortOnDropHandle;
+
+use super::clusters::Clusters;
+use crate::client::Failure;
+use crate::replica::Signal;
+use crate::replica::standby::Etcd;
+
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// The signal expires by itself, so a command does not wait long to lower it.
+const LOWER_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct Presence {
+    clusters: Clusters,
+    renewing: AbortOnDropHandle<()>,
+}
+
+impl Presence {
+    /// Raises the signal, and renews it in the background.
+    pub async fn begin(clusters: &Clusters) -> Self {
+        let (mut standby, options) = (None, clusters.clone());
+        renew(&options, &mut standby).await;
+        let renewing = tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(RENEW_EVERY).await;
+                renew(&options, &mut standby).await;
+            }
+        });
+        Self {
+            clusters: clusters.clone(),
+            renewing: AbortOnDropHandle::new(renewing),
+        }
+    }
+
+    pub async fn end(self) {
+        drop(self.renewing);
+        let lowering = async {
+            let (mut standby, _) = self.clusters.standby().await?;
+            let stream = &self.clusters.stream;
+            Signal::Promoting.lower(&mut standby, stream).await
+        };
+        if tokio::time::timeout(LOWER_WITHIN, Box::pin(lowering)).await != Ok(Ok(())) {
+            tracing::debug!("left the command's signal to expire");
+        }
+    }
+}
+
+/// Logs in again after a failure, as a promotion replaces the user. The command itself reports a
+/// standby that is in trouble.
+async fn renew(clusters: &Clusters, connected: &mut Option<Etcd>) {
+    let renewing = async {
+        let mut standby = match connected.take() {
+            Some(standby) => standby,
+            None => clusters.standby().await?.0,
+        };
+        let stream = &clusters.stream;
+        Signal::Promoting.keep(&mut standby, stream).await?;
+        Ok::<_, Failure>(standby)
+    };
+    match Box::pin(renewing).await {
+        Ok(standby) => *connected = Some(standby),
+        Err(failure) => tracing::debug!(%failure, "cannot signal the promotion, retrying"),
+    }
+}

@@ -1,0 +1,197 @@
+//! The checks before a promotion, and the signals that move clients when the standby opens.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::{Permission, UserAddOptions};
+use etcd_syncer::pipeline::reserved;
+use serde_json::Value;
+
+use super::old_primary::Pair;
+use crate::harness::{
+    Cluster, Login, PASSWORD, STREAM, SYNCER, Source, Syncer, Version, attach, command, eventually,
+    free_port, halfway, paste, primary_args, report, wait_in_sync,
+};
+
+const SOON: Duration = Duration::from_secs(30);
+
+async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
+    let mut client = cluster.client().await?;
+    let found = client.get(reserved::open_key(STREAM), None).await?;
+    let value = found.kvs().first().map(|kv| kv.value_str());
+    Ok(value.transpose()?.map(str::to_owned))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promote_refuses_while_a_running_instance_hears_the_leader() -> Result<()> {
+    let refuses = async |source| {
+        let mut pair = Pair::start(Version::V3_6, source, &[]).await?;
+        let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
+        for args in [&["--dry-run"][..], &["--yes", &outdated]] {
+            let refused = command("promote", &pair.standby, args).await?;
+            let said = String::from_utf8_lossy(&refused.stderr);
+            let is_refused = refused.status.code() == Some(1);
+            ensure!(is_refused && said.contains("in contact with its"), "{said}");
+        }
+        ensure!(open_key(&pair.standby).await?.is_none());
+        // The signal of an instance that died with the primary is no evidence.
+        pair.syncer.kill()?;
+        pair.primary.kill(0)?;
+        let promoted = command("promote", &pair.standby, &["--yes"]).await?;
+        let said = String::from_utf8_lossy(&promoted.stderr);
+        ensure!(
+            promoted.status.success() && said.contains("NOT CHECKED"),
+            "{said}"
+        );
+        Ok(())
+    };
+    tokio::try_join!(
+        Box::pin(refuses(Source::Raft)),
+        Box::pin(refuses(Source::Watch))
+    )?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_promotion_can_freeze_the_living_primary() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
+    pair.syncer.kill()?;
+    pair.run("promote", &["--force", "--fence-primary"]).await?;
+    let written = pair.primary.client().await?.put("a", "", None).await;
+    ensure!(written.is_err(), "both clusters accept writes");
+    Ok(())
+}
+
+/// The standby asks for a certificate and a password, as in all tests of [`Pair`].
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
+    let unparsable = pair.args(&["--dry-run", "--on-open=echo 'a"]);
+    let refused = command("switch", &pair.standby, &unparsable).await?;
+    ensure!(refused.status.code() == Some(64), "{refused:?}");
+
+    let failing = pair.args(&["--json", "--on-open=echo no route >&2; exit 7"]);
+    let failed = command("switch", &pair.standby, &failing).await?;
+    ensure!(failed.status.code() == Some(1), "{failed:?}");
+    let failed: Value = serde_json::from_slice(&failed.stdout)?;
+    ensure!(failed["on_open"]["exit_code"] == 7, "{failed}");
+    ensure!(failed["on_open"]["output"] == "no route\n", "{failed}");
+    let opened: u64 = open_key(&pair.standby).await?.unwrap_or_default().parse()?;
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+    ensure!((now - 60..=now).contains(&opened), "{opened}");
+
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("etcd-syncer.yaml");
+    std::fs::write(
+        &file,
+        "on-open: env | grep ^ON_OPEN_ | sort\non-open-timeout: 1m\n",
+    )?;
+    let config = format!("--config={}", file.display());
+    let repeated = pair.run("switch", &[&config]).await?;
+    let expected = format!(
+        "ON_OPEN_KIND=switchover\nON_OPEN_PRIMARY_CLUSTER_ID={:x}\nON_OPEN_PRIMARY_ENDPOINTS={}\n\
+         ON_OPEN_REVISION={}\nON_OPEN_STANDBY_CLUSTER_ID={:x}\nON_OPEN_STANDBY_ENDPOINTS={}\n\
+         ON_OPEN_STREAM={STREAM}\n",
+        pair.primary.cluster_id().await?,
+        pair.primary.client_endpoints().join(","),
+        repeated["revision"],
+        pair.standby.cluster_id().await?,
+        pair.standby.client_endpoints().join(","),
+    );
+    ensure!(repeated["on_open"]["output"] == expected, "{repeated}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_refuses_the_abort_leaves_a_command_that_unfreezes() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let urls = primary_args(&primary)?.concat();
+    drop(halfway("switch", &standby, &["--yes", &urls], "fenced").await?);
+    let damaged = reserved::checkpoint_key(STREAM);
+    standby.client().await?.put(damaged, "x", None).await?;
+    let refused = command("switch", &standby, &["--abort", &urls]).await?;
+    ensure!(!refused.status.success(), "{refused:?}");
+    let said = String::from_utf8(refused.stderr)?;
+    let (_, remedy) = said.split_once("NEVER OPEN").unwrap_or_default();
+    paste(remedy).await?;
+    primary.client().await?.put("a", "", None).await?;
+    Ok(())
+}
+
+/// A young primary sends a new learner its whole log, in which auth is disabled at first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn auth_is_disabled_for_the_present_and_never_for_an_old_entry() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_5).no_fsync();
+    let primary = primary.extra_args(["--bcrypt-cost=4"]);
+    let standby = Cluster::builder(Version::V3_6).no_fsync();
+    let standby = standby.secured(Login::Certificates);
+    let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
+    let mut client = primary.client().await?;
+    client.user_add("early", PASSWORD, None).await?;
+    client.user_add("root", PASSWORD, None).await?;
+    client.user_grant_role("root", "root").await?;
+    // Larger than one message of the leader, so that it is replicated before the next entries.
+    for key in 0..30 {
+        client.put([key + 1], vec![0; 200_000], None).await?;
+    }
+    let builder = Syncer::builder(&primary, &standby)?;
+    primary.add_learner(&builder.peer_url()).await?;
+    client.auth_enable().await?;
+    let mut syncer = builder.spawn()?;
+    let in_sync = |status: &Value| status["not_in_sync"].is_null();
+    syncer.wait_status("in sync", SOON, in_sync).await?;
+    let log = syncer.log()?;
+    ensure!(!log.contains("disabled auth"), "{log}");
+    let users = standby.client().await?.user_list().await?;
+    ensure!(users.users() == ["early", SYNCER, "root"], "{users:?}");
+
+    let root = format!("--user=root:{PASSWORD}");
+    primary.etcdctl(&[&root, "auth", "disable"]).await?;
+    eventually("auth is disabled", SOON, async || {
+        ensure!(syncer.log()?.contains("disabled auth"));
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_gains_role_root_is_named_before_and_after() -> Result<()> {
+    let cluster = || {
+        let cluster = Cluster::builder(Version::V3_6).no_fsync();
+        cluster.secured(Login::Certificates).start()
+    };
+    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let mut client = primary.client().await?;
+    let caveats = async |primary: &Cluster, syncer: &mut Syncer| {
+        primary.client().await?.put("marker", "", None).await?;
+        wait_in_sync(syncer, primary).await?;
+        let forecast = report("promote", &standby, &["--dry-run", "--force"]).await?;
+        anyhow::Ok(forecast["caveats"].to_string())
+    };
+    ensure!(
+        caveats(&primary, &mut syncer).await? == "[]",
+        "it is root on both"
+    );
+    // From now on the name of the standby's certificate is that of an application.
+    client.user_delete(SYNCER).await?;
+    let by_certificate = UserAddOptions::new().with_no_pwd();
+    client.user_add(SYNCER, "", Some(by_certificate)).await?;
+    client.role_add("shop").await?;
+    let prefix = Permission::read_write("app/").with_prefix();
+    client.role_grant_permission("shop", prefix).await?;
+    client.user_grant_role(SYNCER, "shop").await?;
+    let warning = caveats(&primary, &mut syncer).await?;
+    ensure!(
+        warning.contains("has role root in the standby"),
+        "{warning}"
+    );
+    primary.kill(0)?;
+    let promoted = report("promote", &standby, &["--yes"]).await?;
+    let expected = serde_json::json!({"name": SYNCER, "roles": ["shop"]});
+    ensure!(promoted["elevated_user"] == expected, "{promoted}");
+    Ok(())
+}
