@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, LeaseTimeToLiveOptions};
 use etcd_syncer::pipeline::question;
+use etcd_syncer::replica::Signal;
 use etcd_syncer::replica::lock::lease_of;
 
 use super::cluster::Cluster;
@@ -117,14 +118,15 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
     Ok(leases)
 }
 
-/// The same for a standby, without the lock of stream `test` and answers to those who asked whether
-/// the stream has everything.
+/// The same for a standby, without the lock and the contact signal of stream `test`, and answers
+/// to those who asked whether the stream has everything.
 ///
 /// # Errors
 /// As [`read_leases`].
 pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lease_of("test").0);
+    leases.remove(&Signal::LeaderContact.lease("test").0);
     let first_answer = question::answer(question::member(0)).0;
     leases.retain(|id, _| id >> 32 != first_answer >> 32);
     Ok(leases)

@@ -14,6 +14,7 @@ use super::renewals::{Observation, Renewals};
 use crate::client::{Cluster, Failure};
 use crate::etcd::ids::LeaseId;
 use crate::status::LeaseLeftBehind;
+use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -42,7 +43,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
     let mut guard = Guard {
         context,
         new,
-        renewals: Renewals::new(leases, Instant::now()),
+        renewals: Renewals::new(leases),
         listed: BTreeMap::new(),
     };
     loop {
@@ -115,7 +116,7 @@ impl Guard<'_> {
         } else if self.renewals.is_left_behind(lease) && self.listed.len() < LISTED_LEASES {
             let keys = self.new.keys_of_lease(lease).await?;
             let keys = keys.iter().take(LISTED_KEYS);
-            let keys: Vec<String> = keys.map(|key| key.escape_ascii().to_string()).collect();
+            let keys: Vec<String> = keys.map(|key| key.escaped()).collect();
             tracing::warn!(
                 %lease,
                 keys = keys.join(", "),

@@ -15,9 +15,11 @@ const SHORT_TTL: i64 = 6;
 const OBSERVATIONS: u32 = 10;
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// A lease that was not renewed for this long does not keep the process from exiting. Clients renew
-/// after a third of the TTL, so this covers a TTL of 75 s.
-const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+/// The process does not exit before a client had time to renew its lease, which most do after a
+/// third of the TTL. A longer TTL than this is not waited for, as Kubernetes gives events an hour.
+const AWAITED_TTL_MAX: i64 = 120;
+/// Such a lease is observed for this long: some clients renew at a fixed interval.
+const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A response to `LeaseTimeToLive`.
@@ -25,7 +27,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) struct Observation {
     pub(super) sent: Instant,
     pub(super) received: Instant,
-    /// In seconds, rounded towards zero; negative once expired, as a frozen cluster revokes nothing.
+    /// In seconds, rounded towards zero. Negative once expired: a frozen cluster revokes nothing.
     pub(super) remaining: i64,
     pub(super) granted: i64,
     pub(super) term: Term,
@@ -41,7 +43,6 @@ pub(super) struct Renewals {
     /// Leases to renew in the new primary.
     owed: BTreeSet<LeaseId>,
     term: Option<Term>,
-    watched_since: Instant,
     is_suspended: bool,
 }
 
@@ -50,10 +51,12 @@ struct Watched {
     due: Instant,
     /// Without a renewal the lease expires before this time; none before the first observation.
     expires_by: Option<Instant>,
+    /// A lease that is not renewed until then counts as abandoned.
+    abandoned_at: Option<Instant>,
 }
 
 impl Renewals {
-    pub(super) fn new(all: Vec<LeaseId>, now: Instant) -> Self {
+    pub(super) fn new(all: Vec<LeaseId>) -> Self {
         Self {
             all,
             schedule: BTreeSet::new(),
@@ -61,7 +64,6 @@ impl Renewals {
             left_behind: BTreeSet::new(),
             owed: BTreeSet::new(),
             term: None,
-            watched_since: now,
             is_suspended: true,
         }
     }
@@ -74,11 +76,14 @@ impl Renewals {
 
     /// Forgets all expiries. A new leader gives every lease its full TTL, also an expired one.
     fn restart(&mut self, now: Instant) {
-        let (due, expires_by) = (now, None);
-        let watched = self.all.iter().map(|id| (*id, Watched { due, expires_by }));
-        self.watched = watched.collect();
+        let unobserved = Watched {
+            due: now,
+            expires_by: None,
+            abandoned_at: None,
+        };
+        self.watched = self.all.iter().map(|id| (*id, unobserved)).collect();
         self.schedule = self.all.iter().map(|id| (now, *id)).collect();
-        (self.watched_since, self.is_suspended) = (now, false);
+        self.is_suspended = false;
     }
 
     /// The leases to observe now, the most overdue first.
@@ -127,9 +132,17 @@ impl Renewals {
             self.owed.insert(lease);
         }
         let interval = (seconds(seen.granted) / OBSERVATIONS).clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let (due, expires_by) = (seen.sent + interval, Some(expires_by));
-        self.schedule.insert((due, lease));
-        self.watched.insert(lease, Watched { due, expires_by });
+        let awaited = match seen.granted <= AWAITED_TTL_MAX {
+            true => seconds(seen.granted) / 2 + interval + 2 * SECOND,
+            false => LONG_TTL_OBSERVED,
+        };
+        let watched = Watched {
+            due: seen.sent + interval,
+            expires_by: Some(expires_by),
+            abandoned_at: before.abandoned_at.or(Some(seen.received + awaited)),
+        };
+        self.schedule.insert((watched.due, lease));
+        self.watched.insert(lease, watched);
     }
 
     /// The leases to renew in the new primary.
@@ -152,8 +165,8 @@ impl Renewals {
 
     /// True while a client renews a lease on the old primary, or it is too early to tell.
     pub(super) fn needs_guard(&self, now: Instant) -> bool {
-        let is_early = now.saturating_duration_since(self.watched_since) < ABANDONED_AFTER;
-        self.is_suspended || !self.left_behind.is_empty() || (is_early && !self.watched.is_empty())
+        let is_early = |lease: &Watched| lease.abandoned_at.is_none_or(|at| now < at);
+        self.is_suspended || !self.left_behind.is_empty() || self.watched.values().any(is_early)
     }
 }
 
@@ -186,7 +199,7 @@ mod tests {
             let start = Instant::now();
             Self {
                 start,
-                renewals: Renewals::new(vec![LEASE], start),
+                renewals: Renewals::new(vec![LEASE]),
                 ttl,
                 term: Term(2),
                 // The guard starts a little after the opening.
@@ -233,6 +246,7 @@ mod tests {
                             next += period;
                         }
                         it.step();
+                        assert!(it.renewals.needs_guard(it.at(it.now)) || ttl > AWAITED_TTL_MAX);
                         let margin = it.new_expiry - it.now;
                         assert!(
                             margin >= 1_000,
@@ -240,7 +254,6 @@ mod tests {
                         );
                     }
                     assert!(it.renewals.is_left_behind(LEASE), "{ttl} {period} {age}");
-                    assert!(it.renewals.needs_guard(it.at(it.now)));
                 }
             }
         }
