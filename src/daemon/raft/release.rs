@@ -37,7 +37,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// the start of the member that named it first, and the leader has told us the commit index of that
 /// moment.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
-/// For so long a member is asked that is not known to have started: it may be gone for good.
+/// A member that does not respond for this long may be gone for good.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Answers that are kept, more than entries can wait for.
 const ANSWERS_MAX: usize = 1_000;
@@ -119,6 +119,16 @@ fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
 }
 
 impl Asking {
+    /// True if the primary has outlived the member under another leader. The other members define
+    /// the result of each entry then. A member that returns logs a new start.
+    fn has_other_leader(&self, member: MemberId, asked: Instant) -> bool {
+        let learner = self.learner.borrow();
+        learner.leader.is_some_and(|leader| leader != member)
+            && learner
+                .last_heard
+                .is_some_and(|heard| heard > asked + PATIENCE / 2)
+    }
+
     /// Asks until there is an answer that counts.
     async fn ask(mut self, member: MemberId, started: Started) -> ReleaseAnswer {
         // Only a leader can tell the commit index from before the question.
@@ -131,7 +141,8 @@ impl Asking {
             let asked_at = self.learner.borrow().leader_commit.max(started.at);
             let runs = self.transport.release_of(member).await;
             let is_gone = runs.is_none() && began.elapsed() > PATIENCE;
-            if runs.is_some() && runs == last || is_gone && !started.is_logged {
+            let is_outvoted = !started.is_logged || self.has_other_leader(member, began);
+            if runs.is_some() && runs == last || is_gone && is_outvoted {
                 return ReleaseAnswer {
                     member,
                     runs,
