@@ -36,11 +36,10 @@ case ${1:-all} in
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
   all)
-    need openssl:openssl "${java[@]}"
+    need curl:curl openssl:openssl "${java[@]}"
     "$here/etcd/install.sh"
     "$here/zookeeper/install.sh"
-    # Without it one test is skipped, and says so.
-    "$here/monitoring/install.sh" || true
+    "$here/monitoring/install.sh"
     ;;
   *)
     echo "usage: $0 [build|lint]" >&2

@@ -106,10 +106,11 @@ async fn follow(steps: &[Step], folder: &Path) -> Result<()> {
 async fn the_quick_start_leads_to_a_standby_in_sync() -> Result<()> {
     let mut may = std::process::Command::new("unshare");
     let may = may.args(["--net", "true"]).stderr(Stdio::null()).status();
-    if !may.is_ok_and(|status| status.success()) {
-        println!("skipped: it needs a network of its own (`unshare --net`, as root)");
-        return Ok(());
-    }
+    let is_allowed = may.is_ok_and(|status| status.success());
+    ensure!(
+        is_allowed,
+        "this test needs `unshare --net`: run it as root"
+    );
     let steps = steps(QUICK_START);
     ensure!(steps.iter().any(|step| step.shown.is_some()));
     let folder = tempfile::tempdir()?;

@@ -8,22 +8,17 @@ use anyhow::{Context, Result, ensure};
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
 
 /// `promtool`, where `tests/setup.sh` gets it from Debian's packages, or on the path.
-fn promtool() -> Result<Option<PathBuf>> {
+fn promtool() -> Result<PathBuf> {
     let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/monitoring/install.sh");
     let found = Command::new(install).output().context("run install.sh")?;
-    if !found.status.success() {
-        println!("skipped: {}", String::from_utf8_lossy(&found.stderr));
-        return Ok(None);
-    }
+    ensure!(found.status.success(), "no promtool: {found:?}");
     let path = String::from_utf8(found.stdout)?;
-    Ok(Some(PathBuf::from(path.trim())))
+    Ok(PathBuf::from(path.trim()))
 }
 
 #[test]
 fn alerts_fire_when_they_should() -> Result<()> {
-    let Some(promtool) = promtool()? else {
-        return Ok(());
-    };
+    let promtool = promtool()?;
     for arguments in [
         ["check", "rules", "alerts.yaml"],
         ["test", "rules", "alerts_test.yaml"],

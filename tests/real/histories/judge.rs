@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::pipeline::entry::{self, Committed, Entry, Header};
 use etcd_syncer::pipeline::resolve::{
-    Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution, ResolveProblem, Resolved,
-    ResolverSettings, Rules, Value, Values, Version,
+    Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution,
+    ResolveProblem, Resolved, ResolverSettings, Rules, Value, Values, Version,
 };
 
 use crate::real::histories::picture::{Kv, Picture};
@@ -132,6 +132,15 @@ impl Judge {
 
     pub(crate) fn picture(&self) -> Result<Picture> {
         Picture::of_state(&self.state, &self.values, &self.history)
+    }
+
+    /// True if the next entry has another result under `release` than under the newest known one.
+    pub(crate) fn is_doubtful(&self, release: &str, next: &Committed) -> Result<bool> {
+        let own = Version::parse(release).context("no release")?;
+        let newest = Version::new(3, 7, 0).last_known().context("no 3.7")?;
+        let mut both = self.clone();
+        both.state.set_releases(&[own, newest])?;
+        Ok(matches!(both.feed(next)?, Fed::Halted(_)))
     }
 
     /// Feeds entries until one halts; says which.

@@ -24,6 +24,7 @@ use crate::real::histories::raw;
 use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
 use crate::real::histories::rpc::Answer;
 use crate::real::histories::verdict::{Report, Verdict};
+use etcd_syncer::pipeline::entry::Committed;
 
 /// What is between two clusters; all of it follows from a seed.
 #[derive(Clone, Debug)]
@@ -361,15 +362,22 @@ impl Pair {
         if let Some(why) = seen.status["halted"]["reason"].as_str() {
             notes.push("halted");
             let fed = usize::try_from(judge.state().position().index.0)?;
-            let at = judge.feed_all(&report.log[fed..])?.unwrap_or(0);
-            let is_expected = by_the_clock || why.contains(&format!("resolve entry {at} ("));
+            let rest = &report.log[fed..];
             if why.contains("is newer than this version") {
                 // 3.5 and the newest release differ under alarms, also in entries without keys.
-                if self.history.version > Version::V3_5 {
+                let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
+                let named = rest.iter().position(is_named).context(why.to_owned())?;
+                let is_reached = judge.feed_all(&rest[..named])?.is_none();
+                let may_differ = self.history.version <= Version::V3_5 && is_reached;
+                if !(may_differ && judge.is_doubtful(&report.release, &rest[named])?) {
                     found.push(format!("halted for its unknown release: {why}"));
                 }
-            } else if !is_expected && snapshots == 0 {
-                found.push(format!("halted, and not at entry {at}: {why}"));
+            } else {
+                let at = judge.feed_all(rest)?.unwrap_or(0);
+                let is_expected = by_the_clock || why.contains(&format!("resolve entry {at} ("));
+                if !is_expected && snapshots == 0 {
+                    found.push(format!("halted, and not at entry {at}: {why}"));
+                }
             }
         } else {
             let told = Told::of(&seen.status)?;
