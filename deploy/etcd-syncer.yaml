@@ -11,6 +11,9 @@ primary-peer-urls: http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:238
 listen-peer-url: http://0.0.0.0:2390
 advertise-peer-url: http://10.0.0.9:2390
 
+# With TLS on the peer port, refuse a member whose certificate does not name its address. Not behind NAT.
+peer-verify-client-san: true
+
 # Client URLs of the standby, used one at a time.
 standby-endpoints:
   - http://10.1.0.1:2379

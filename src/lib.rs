@@ -88,6 +88,7 @@ pub mod replica;
 pub mod snapshot;
 pub mod status;
 pub mod switchover;
+pub mod text;
 pub mod tls;
 pub mod watch;
 pub mod zookeeper;

@@ -9,6 +9,7 @@ use super::{Attaching, Preflight};
 use crate::etcd::ids::{MemberId, as_text};
 use crate::exit::{Exit, Fatal};
 use crate::peer::join::{self, Lookup};
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Added {
@@ -55,7 +56,7 @@ impl Attaching {
         Ok(Added {
             member,
             urls,
-            unreached_by: unreached.map(|member| member.name.clone()).collect(),
+            unreached_by: unreached.map(|member| member.name.escaped()).collect(),
         })
     }
 

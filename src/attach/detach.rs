@@ -10,6 +10,7 @@ use crate::config::Client;
 use crate::etcd::ids::{MemberId, as_text};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
+use crate::text::Escape as _;
 use crate::tls::Target;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
@@ -91,7 +92,7 @@ fn choose<'a>(
                 "member {id} ({:?}) is a voter, which is never removed here: each voter less changes how \
                  many the primary can lose. If it is this program's learner, which has no name, and was \
                  promoted by mistake, see the runbook promoted-to-voter.md",
-                member.name
+                member.name.escaped()
             ));
         }
         return Ok(Some((member, true)));

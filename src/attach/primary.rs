@@ -23,6 +23,7 @@ use crate::peer::join::{self, Lookup};
 use crate::peer::members;
 use crate::pipeline::plan::auth::Access;
 use crate::pipeline::resolve::Rules;
+use crate::text::Escape as _;
 
 /// How long a member may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
@@ -142,7 +143,7 @@ impl SurveyedPrimary {
         }
         let found = format!(
             "that of {} and ours differ by {}",
-            worst.member.name,
+            worst.member.name.escaped(),
             HumanDuration(off)
         );
         let remedy =
@@ -200,7 +201,7 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
             Err(error) => why = crate::exit::with_causes(&error),
         }
     }
-    Err(format!("{} ({why})", member.name))
+    Err(format!("{} ({why})", member.name.escaped()))
 }
 
 /// The primary at its client URLs.

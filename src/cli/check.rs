@@ -11,6 +11,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::switchover::members::{self, Verdict};
+use crate::text::Escape as _;
 use crate::zookeeper::request::Request;
 
 /// Options of `check`.
@@ -238,7 +239,7 @@ fn print_members(report: &members::MembersReport, out: &mut impl Write) -> io::R
             out,
             "member {} ({}{leader}) at {}, etcd {}: {}, digest {:08x}, {auth}",
             member.id,
-            member.name,
+            member.name.escaped(),
             member.endpoint,
             member.version,
             counted(member.keys, "key"),

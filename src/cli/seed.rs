@@ -9,10 +9,12 @@ use super::replay::cluster;
 use super::report;
 use crate::client::aloud;
 use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
+use crate::etcd::commands::Reached;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::seed::{From, SeedOptions, SeedReport};
+use crate::text::shell_word;
 use crate::tls::Target;
 
 /// Options of `seed`.
@@ -109,6 +111,8 @@ struct Next<'a> {
     report: &'a SeedReport,
     /// One for each member.
     restore: Vec<String>,
+    /// None for a watch.
+    add_learner: Option<String>,
     run: String,
 }
 
@@ -124,7 +128,7 @@ impl<'a> Next<'a> {
             let urls: Vec<&str> = own.map(|(_, url)| url.as_str()).collect();
             command(&[
                 "etcdutl snapshot restore",
-                &quoted(&report.file.display().to_string()),
+                &shell_word(&report.file.display().to_string()),
                 &option("name", name),
                 &option("initial-cluster", &list),
                 &option("initial-cluster-token", &token),
@@ -163,6 +167,13 @@ impl<'a> Next<'a> {
         Self {
             report,
             restore: restore.collect(),
+            add_learner: (source == SourceKind::Raft).then(|| {
+                let primary = Reached {
+                    endpoints: report.primary_endpoints.clone(),
+                    ..Reached::default()
+                };
+                primary.add_learner(&report.stream, &format!("{scheme}://THIS_HOST:2390"))
+            }),
             run,
         }
     }
@@ -173,17 +184,7 @@ fn command(parts: &[&str]) -> String {
 }
 
 fn option(name: &str, value: &str) -> String {
-    format!("--{name}={}", quoted(value))
-}
-
-/// As a shell takes it. Some of it comes from files of the primary.
-fn quoted(value: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@+".contains(c);
-    if value.chars().all(is_plain) {
-        return value.to_owned();
-    }
-    let shown: String = value.chars().filter(|c| !c.is_control()).collect();
-    format!("'{}'", shown.replace('\'', r"'\''"))
+    format!("--{name}={}", shell_word(value))
 }
 
 fn print(next: &Next<'_>, out: &mut impl Write) -> io::Result<()> {
@@ -202,10 +203,18 @@ fn print(next: &Next<'_>, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "\nRestore it on each member of the standby (for etcd 3.4 by `ETCDCTL_API=3 etcdctl` in \
-         place of `etcdutl`), and start the members with these data directories:\n"
+         place of `etcdutl`), and start the members with these data directories. Give them \
+         --max-request-bytes=3211264 if the primary has the default, as each write carries a \
+         checkpoint too:\n"
     )?;
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;
+    }
+    if let Some(add) = &next.add_learner {
+        writeln!(
+            out,
+            "\nAdd the learner to the primary, unless it is there:\n\n    {add}"
+        )?;
     }
     writeln!(
         out,
@@ -250,9 +259,11 @@ mod tests {
                  --data-dir={name}.etcd"
             ))
         );
-        let quoted =
-            r"--primary-peer-urls='http://p:2380;`x`'\''' --primary-endpoints=http://p:2379";
+        let quoted = r"--primary-peer-urls=$'http://p:2380\073\140x\140\047' --primary-endpoints=http://p:2379";
         assert!(next.run.contains(quoted), "{}", next.run);
+        let add = "etcdctl --endpoints=http://p:2379 member add etcd-syncer-default --learner \
+                   --peer-urls=http://THIS_HOST:2390";
+        assert_eq!(next.add_learner.as_deref(), Some(add));
         let ordered = " --standby-peer-urls=http://a:1,http://b:1";
         assert!(next.run.ends_with(ordered), "{}", next.run);
         for bad in ["", "a", "=http://a:1", "a="] {

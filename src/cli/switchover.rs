@@ -19,6 +19,7 @@ use crate::switchover::steps::Done;
 use crate::switchover::{
     self, Assessment, Caveat, Clusters, Course, Forecast, Handover, Presence, Remains,
 };
+use crate::text::Escape as _;
 
 /// What both need to know.
 #[derive(Debug, clap::Args)]
@@ -126,6 +127,10 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         drilled.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
     })?;
     report::print(&report, args.json, |report, out| {
+        writeln!(
+            out,
+            "\nThe rest describes the copy, as a promotion would report it."
+        )?;
         print(report, out)?;
         writeln!(
             out,
@@ -300,7 +305,7 @@ async fn forecast(
             let (clients, locked_out) = switchover::clients(clusters, course).await?;
             for user in locked_out {
                 let what = "cannot log in until it gets a new password there";
-                writeln!(err, "users    {user:?} {what}").map_err(unwritten)?;
+                writeln!(err, "users    {} {what}", user.in_quotes()).map_err(unwritten)?;
             }
             Some(clients)
         }

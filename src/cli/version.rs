@@ -76,16 +76,16 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
 }
 
 pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
+    report::unless_closed(io::stdout().write_all(completion_script(args.shell).as_bytes()))?;
+    Ok(Exit::Ok)
+}
+
+fn completion_script(shell: Shell) -> String {
     // The library panics if it cannot write.
     let mut script = Vec::new();
-    clap_complete::generate(
-        args.shell,
-        &mut super::command(),
-        "etcd-syncer",
-        &mut script,
-    );
-    report::unless_closed(io::stdout().write_all(&script))?;
-    Ok(Exit::Ok)
+    clap_complete::generate(shell, &mut super::command(), "etcd-syncer", &mut script);
+    // For bash it spells a program name with a dash in two ways, so that no subcommand matches.
+    String::from_utf8_lossy(&script).replace("etcd__subcmd__syncer", "etcd__syncer")
 }
 
 pub(super) fn man_pages(args: &ManPages) -> Result<Exit, Fatal> {
@@ -101,6 +101,34 @@ pub(super) fn man_pages(args: &ManPages) -> Result<Exit, Fatal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bash_completes_the_options_of_subcommands() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        write!(file, "{}", completion_script(Shell::Bash)).unwrap();
+        for (typed, expected) in [
+            ("promote --acc", "--accept-loss"),
+            ("allow-deletions --ye", "--yes"),
+            ("dump snapshot --js", "--json"),
+        ] {
+            let script = format!(
+                "source \"$0\"; COMP_WORDS=(etcd-syncer {typed}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+                 _etcd__syncer etcd-syncer \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"
+                 printf %s \"${{COMPREPLY[*]}}\""
+            );
+            let mut bash = std::process::Command::new("bash");
+            let output = bash
+                .args(["-c", &script])
+                .arg(file.path())
+                .output()
+                .unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&output.stdout),
+                expected,
+                "{output:?}"
+            );
+        }
+    }
 
     #[test]
     fn the_releases_that_are_known_are_told() {

@@ -12,6 +12,7 @@ use crate::config::{Client, StandbyArgs, StreamName};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
+use crate::text::Escape as _;
 use crate::zookeeper::check::{Finding, compare};
 use crate::zookeeper::client::Ensemble;
 use crate::zookeeper::request::{Request, scope_of};
@@ -180,7 +181,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         };
         writeln!(out, "{} {text}:", counted(keys.len(), "key"))?;
         for key in keys.iter().take(KEYS_SHOWN) {
-            writeln!(out, "  {}", key.escape_debug())?;
+            writeln!(out, "  {}", key.escaped())?;
         }
         if keys.len() > KEYS_SHOWN {
             writeln!(out, "  and more: --json lists all")?;

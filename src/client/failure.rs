@@ -164,6 +164,10 @@ impl Failure {
 /// For commands that end at the first one.
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
+        if failure.suggests_another_endpoint() {
+            let message = format!("the standby does not answer: {}", failure.reason());
+            return Self::new(Exit::CannotTell, message);
+        }
         Self::new(Exit::StandbyRefuses, failure)
     }
 }

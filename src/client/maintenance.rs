@@ -59,13 +59,10 @@ impl Cluster {
         self.alarms_asked_as(MemberId(0)).await
     }
 
-    /// The same, with the names as text.
-    pub async fn alarm_names(&self) -> Result<Vec<(MemberId, String)>, Failure> {
-        let alarms = self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None);
-        let alarms = alarms.await?.into_iter();
-        Ok(alarms
-            .map(|(member, alarm)| (member, format!("{alarm:?}")))
-            .collect())
+    /// The same for a caller that retries.
+    pub async fn try_alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Failure> {
+        self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None)
+            .await
     }
 
     /// The same, with an entry in the log that names this member.

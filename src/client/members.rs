@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_client::StatusResponse;
 use futures_util::future::join_all;
+use itertools::Itertools as _;
 
 use super::{Cluster, ClusterOptions, Failure, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
@@ -68,15 +69,19 @@ impl Members {
 
     /// Asks all endpoints at once; those that do not answer, or are of another cluster, are left
     /// out.
-    pub async fn read(&self, expected: ClusterId) -> Vec<Reading> {
+    ///
+    /// # Errors
+    /// If there is no reading, and a member has denied our user its status.
+    pub async fn read(&self, expected: ClusterId) -> Result<Vec<Reading>, Failure> {
         let asked = self.0.iter().map(|member| async move {
             let asked = tokio::time::timeout(PATIENCE, Box::pin(member.reading()));
             let endpoint = member.endpoint();
             match asked.await {
-                Ok(Ok((cluster, reading))) if cluster == expected => return Some(reading),
+                Ok(Ok((cluster, reading))) if cluster == expected => return Some(Ok(reading)),
                 Ok(Ok((cluster, _))) => {
                     tracing::warn!(endpoint, %cluster, "a primary endpoint is another cluster");
                 }
+                Ok(Err(failure)) if failure.is_denied() => return Some(Err(failure)),
                 Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
                 Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
             }
@@ -84,7 +89,12 @@ impl Members {
             member.leave_endpoint();
             None
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        let results = join_all(asked).await.into_iter().flatten();
+        let (readings, mut denials): (Vec<_>, Vec<_>) = results.partition_result();
+        match denials.pop() {
+            Some(denial) if readings.is_empty() => Err(denial),
+            Some(_) | None => Ok(readings),
+        }
     }
 
     /// The values of keys, all asked for at once, from the first endpoint that answers about all of

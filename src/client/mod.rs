@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 
+pub use crate::etcd::session::ANSWER_BYTES_MAX;
 pub use failure::Failure;
 pub use keys::{About, Stored};
 pub use leases::{Granted, Remaining};
@@ -40,9 +41,11 @@ pub use watch::{Watch, Watched, record};
 use crate::etcd::channel::ChannelTimeouts;
 use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
 use crate::exit::{Exit, Fatal};
+use crate::text::Escape as _;
+use crate::text::shell_word;
 
-/// The largest answer that is read: etcd takes no request above 512 MiB, so no value is larger.
-pub const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// Above the 5 s of etcd's `--grpc-keepalive-min-time`, below which it closes the connection.
+const PING_EVERY: Duration = Duration::from_secs(6);
 
 /// Which cluster it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,10 +213,17 @@ impl Cluster {
     {
         let connection = self.connection().await?;
         let first = self.attempt(Box::pin(request(connection.clone()))).await;
-        if first.is_ok() || !self.session.is_refused() {
+        let Err(failure) = &first else {
+            return first;
+        };
+        if self.session.is_refused() {
+            self.log_in(&connection).await?;
+        } else if !(failure.is_denied()
+            && self.session.has_unused_password()
+            && self.log_in(&connection).await == Ok(LoginOutcome::Done))
+        {
             return first;
         }
-        self.log_in(&connection).await?;
         self.attempt(Box::pin(request(connection))).await
     }
 
@@ -283,6 +293,11 @@ impl Cluster {
         let connection = self.link().await?;
         if self.session.is_login_due() {
             self.log_in(&connection).await?;
+        } else if self.session.take_login_advice()
+            && let Err(failure) = self.log_in(&connection).await
+        {
+            // The request goes on with the old token, or as the user of our certificate.
+            tracing::debug!(%failure, "cannot log in");
         }
         Ok(connection)
     }
@@ -301,7 +316,7 @@ impl Cluster {
     async fn connect(&self) -> Result<Connection, Failure> {
         let patience = ChannelTimeouts {
             connect: self.options.timeout,
-            ping: Some(Duration::from_secs(5)),
+            ping: Some(PING_EVERY),
         };
         let (endpoint, needs_leader) = (self.endpoint(), self.options.needs_leader);
         let connecting = self.session.connect(endpoint, needs_leader, patience);
@@ -347,9 +362,9 @@ impl Cluster {
     fn refused_login(&self, what: &str) -> String {
         let Role { name, options } = self.options.role;
         let user = self.session.credentials().map(|user| user.name.as_str());
-        let user = user.unwrap_or_default();
+        let user = user.unwrap_or_default().in_quotes();
         let mut text = format!(
-            "{what}: it does not let user {user:?} in; {options}user and {options}password-file must \
+            "{what}: it does not let user {user} in; {options}user and {options}password-file must \
              name a user of the {name} that has role root, and its password"
         );
         if let Some(credentials) = self.session.credentials() {
@@ -373,7 +388,9 @@ impl Cluster {
             .filter(|_| self.options.role == Role::PRIMARY);
         match named.or(certified) {
             Some(user) => format!(
-                "{what}: user {user:?} needs role root there: `etcdctl user grant-role {user} root`"
+                "{what}: user {} needs role root there: `etcdctl user grant-role {} root`",
+                user.in_quotes(),
+                shell_word(&user)
             ),
             None => self.no_login(what),
         }
@@ -381,10 +398,10 @@ impl Cluster {
 
     fn no_login(&self, what: &str) -> String {
         let Role { name, options } = self.options.role;
-        match self.session.certified() {
+        match self.session.certified().map(|user| user.in_quotes()) {
             Some(user) => format!(
                 "{what}: the {name} has auth enabled and does not let us in by our certificate, as \
-                 {user:?}: start its members with --client-cert-auth and give that user role root, \
+                 {user}: start its members with --client-cert-auth and give that user role root, \
                  or set {options}password-file"
             ),
             None => format!(

@@ -7,6 +7,7 @@
 use std::any::TypeId;
 use std::cell::Cell;
 use std::fmt;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
@@ -41,7 +42,7 @@ impl File {
     /// [`ConfigError::Read`] and [`ConfigError::Parse`], for a key too that no option of `known`
     /// has.
     pub fn read(path: &Path, known: &Command) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
+        let bytes = read_bounded(path).map_err(|source| ConfigError::Read {
             place: shown(path),
             source,
         })?;
@@ -102,6 +103,18 @@ impl File {
             self.path.display()
         )
     }
+}
+
+/// The path may lead to a database by mistake, or to a device without an end.
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    const BYTES_MAX: u64 = 1 << 20;
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path)?;
+    if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        let why = "it is larger than 1 MiB, so it is not a configuration file";
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(bytes)
 }
 
 /// An option without a variable is another one by the same name, such as `replay --data-dir`.

@@ -76,6 +76,11 @@ pub struct PeerArgs {
     )]
     peer_cert_allowed_hostname: Vec<Option<String>>,
 
+    /// Refuse a member whose certificate does not name the address that it connects from, as etcd
+    /// does. Without this a warning is logged. Leave it off behind NAT.
+    #[arg(long, env = "ETCD_SYNCER_PEER_VERIFY_CLIENT_SAN")]
+    peer_verify_client_san: bool,
+
     /// Revocation list: a certificate whose serial number is in it is refused.
     #[arg(long, env = "ETCD_SYNCER_PEER_CRL_FILE", value_name = "FILE")]
     peer_crl_file: Option<PathBuf>,
@@ -128,6 +133,7 @@ impl PeerArgs {
                 .into_iter()
                 .flatten()
                 .collect(),
+            verifies_client_address: self.peer_verify_client_san,
             our_host: Target::parse(&advertise).ok().map(|ours| ours.host),
             ..settings
         })?;

@@ -338,3 +338,10 @@ fn the_file_sets_no_other_option_of_the_same_name() {
     assert_eq!(matches.get_one::<String>("data_dir"), None);
     assert_eq!(matches.get_one::<String>("name").unwrap(), "x");
 }
+
+#[test]
+fn a_file_without_an_end_is_refused() {
+    let error = File::read("/dev/zero".as_ref(), &Command::new("run")).unwrap_err();
+    let said = crate::exit::with_causes(&error);
+    assert!(said.contains("larger than 1 MiB"), "{said}");
+}

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::Members;
-use crate::config::Config;
+use crate::config::{Client, Config};
 use crate::ledger::checkpoint::Holder;
 use crate::replica::Metrics;
 use crate::replica::standby::Etcd;
@@ -31,7 +32,7 @@ impl Turn {
 
     /// The primary's client URLs, to be asked, if they are known.
     pub(super) fn primary(&self) -> Option<Members> {
-        let primary = self.config.primary.clone()?;
+        let primary = primary_client(&self.config, &self.board)?;
         Some(Members::new(primary.endpoints, &primary.session))
     }
 
@@ -47,4 +48,13 @@ impl Turn {
             () = self.stop.cancelled() => None,
         }
     }
+}
+
+/// The configured way to the primary, with the client URLs of members that have replaced others.
+pub(super) fn primary_client(config: &Config, board: &Board) -> Option<Client> {
+    let mut client = config.primary.clone()?;
+    let discovered = board.discovered_endpoints.borrow().clone();
+    let endpoints = discovered.into_iter().chain(client.endpoints);
+    client.endpoints = endpoints.unique().collect();
+    Some(client)
 }

@@ -48,7 +48,8 @@ impl ToEndpoint {
             endpoint = endpoint
                 .http2_keep_alive_interval(ping)
                 .keep_alive_timeout(ping)
-                .keep_alive_while_idle(true);
+                // etcd closes a connection that pings without a request.
+                .keep_alive_while_idle(false);
         }
         let latest = Latest::default();
         let connections = latest.clone();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::ids::MemberId;
 use super::member::Member;
 use super::version::Version;
+use crate::text::shell_word;
 
 /// The configured way to reach a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub struct Commands {
     primary: String,
     /// The options that name the stream.
     stream: String,
+    /// The same, and those that lead to the primary.
+    both: String,
     add: String,
 }
 
@@ -53,7 +56,7 @@ impl Reached {
     /// The command that adds the learner of a stream.
     #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> String {
-        let (etcdctl, urls) = (self.etcdctl(), quoted(urls));
+        let (etcdctl, urls) = (self.etcdctl(), shell_word(urls));
         format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={urls}")
     }
 
@@ -76,7 +79,7 @@ impl Reached {
         if !release.is_some_and(updates_learners) {
             return self.add_again(id, stream, urls);
         }
-        let (etcdctl, urls) = (self.etcdctl(), quoted(urls));
+        let (etcdctl, urls) = (self.etcdctl(), shell_word(urls));
         format!("`{etcdctl} member update {id} --peer-urls={urls}`")
     }
 
@@ -98,19 +101,20 @@ impl Reached {
     }
 
     fn login(&self, side: &str) -> String {
-        let user = self.user.iter().map(|user| ("user", quoted(user)));
+        let user = self.user.iter().map(|user| ("user", shell_word(user)));
         let file = self.password_file.iter();
-        let file = file.map(|file| ("password-file", quoted(&file.display().to_string())));
+        let file = file.map(|file| ("password-file", shell_word(&file.display().to_string())));
         let options = user.chain(file);
         let options = options.map(|(option, value)| format!(" --{side}{option}={value}"));
         options.collect()
     }
 
     fn options(&self, side: &str) -> String {
-        let mut options = vec![format!("--{side}endpoints={}", self.endpoints.join(","))];
+        let endpoints = shell_word(&self.endpoints.join(","));
+        let mut options = vec![format!("--{side}endpoints={endpoints}")];
         let files = self.files.iter();
         options.extend(files.map(|(option, file)| {
-            let file = quoted(&file.display().to_string());
+            let file = shell_word(&file.display().to_string());
             format!("--{side}{option}={file}")
         }));
         if self.skips_verify {
@@ -129,7 +133,13 @@ impl Commands {
             false => reached.etcdctl(),
         };
         let etcdctl = known(primary);
+        let mut both = standby.as_standby(stream);
+        if !primary.endpoints.is_empty() {
+            both = format!("{both} {}", primary.as_primary());
+        }
+        let url = shell_word(url);
         Self {
+            both,
             standby: known(standby),
             add: format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={url}"),
             primary: etcdctl,
@@ -157,6 +167,13 @@ impl Commands {
             ("etcd-syncer resync" | "etcd-syncer allow-deletions", _) => {
                 format!("{command} {}", self.stream)
             }
+            (
+                "etcd-syncer promote"
+                | "etcd-syncer switch"
+                | "etcd-syncer switch --abort"
+                | "etcd-syncer check --repair",
+                _,
+            ) => format!("{command} {}", self.both),
             ("etcdctl member add --learner", _) => self.add.clone(),
             (_, Some(rest)) if rest.starts_with("--endpoints") => command.to_owned(),
             (_, Some(rest)) if rest.starts_with("member ") => format!("{} {rest}", self.primary),
@@ -173,16 +190,6 @@ fn updates_learners(release: Version) -> bool {
         (3, 6) => release.patch >= 12,
         line => line >= (3, 7),
     }
-}
-
-/// For a shell.
-#[must_use]
-pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

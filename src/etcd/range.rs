@@ -1,5 +1,6 @@
 //! Ranges of keys, with etcd's rules for how a request writes them down. Pure.
 
+use crate::text::Escape as _;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -192,11 +193,11 @@ impl KeyRange {
 /// Quoted, with non-ASCII bytes escaped.
 impl std::fmt::Display for KeyRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let start = self.start.escape_ascii();
+        let start = self.start.escaped();
         match (self.as_single(), &self.end) {
             (None, None) if self.start.iter().all(|byte| *byte == 0) => f.write_str("every key"),
-            (Some(key), _) => write!(f, "\"{}\"", key.escape_ascii()),
-            (None, Some(end)) => write!(f, "\"{start}\"..\"{}\"", end.escape_ascii()),
+            (Some(key), _) => write!(f, "\"{}\"", key.escaped()),
+            (None, Some(end)) => write!(f, "\"{start}\"..\"{}\"", end.escaped()),
             (None, None) => write!(f, "\"{start}\".."),
         }
     }
@@ -204,10 +205,10 @@ impl std::fmt::Display for KeyRange {
 
 impl std::fmt::Debug for KeyRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let start = self.start.escape_ascii();
+        let start = self.start.escaped();
         match (self.as_single(), &self.end) {
             (Some(_), _) => write!(f, "[\"{start}\"]"),
-            (None, Some(end)) => write!(f, "[\"{start}\", \"{}\")", end.escape_ascii()),
+            (None, Some(end)) => write!(f, "[\"{start}\", \"{}\")", end.escaped()),
             (None, None) => write!(f, "[\"{start}\", ..)"),
         }
     }

@@ -36,6 +36,14 @@ use crate::tls::Tls;
 /// Half of etcd's default token TTL.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 
+/// A request with a token that was given up after this long may have waited for the token's raft
+/// index, which a restored cluster does not reach for a long time.
+const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
+/// A member that hangs looks the same, and each login costs the cluster a bcrypt hash.
+const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
+/// The largest response that is read: etcd takes no request above 512 MiB, so no value is larger.
+pub const ANSWER_BYTES_MAX: usize = 512 << 20;
+
 /// Our login to one cluster. Clones share one token.
 #[derive(Clone, Debug)]
 pub struct AuthSession {
@@ -72,10 +80,14 @@ impl AuthSession {
         }
     }
 
-    /// `tls` is used for `https://` endpoints.
+    /// `tls` is used for `https://` endpoints. With a certificate etcd never asks for a token, so a
+    /// password is tried before the first request.
     #[must_use]
     pub fn over(self, tls: Option<Tls>) -> Self {
-        Self { tls, ..self }
+        let session = Self { tls, ..self };
+        let has_both = session.credentials.is_some() && session.certified().is_some();
+        session.token.held().is_login_advised = has_both;
+        session
     }
 
     /// With a second password, for a cluster that refuses the first one.
@@ -177,6 +189,19 @@ impl AuthSession {
         (held.is_refused || is_old) && self.is_somebody()
     }
 
+    /// True, once, if a login may help although the cluster has not asked for one. The request
+    /// is worth sending even if that login fails, as without a quorum.
+    #[must_use]
+    pub fn take_login_advice(&self) -> bool {
+        std::mem::take(&mut self.token.held().is_login_advised)
+    }
+
+    /// True if requests are made as the certificate's user, although there is a password.
+    #[must_use]
+    pub fn has_unused_password(&self) -> bool {
+        self.credentials.is_some() && self.token.held().text.is_none() && self.certified().is_some()
+    }
+
     pub fn forget(&self) {
         *self.token.held() = TokenState::default();
     }
@@ -256,7 +281,8 @@ impl Connection {
         Q: prost::Message + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone());
+        let mut grpc = tonic::client::Grpc::new(self.channel.clone())
+            .max_decoding_message_size(ANSWER_BYTES_MAX);
         grpc.ready()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -286,6 +312,9 @@ struct TokenState {
     is_renewed_by_use: bool,
     fresh_at: Option<Instant>,
     is_refused: bool,
+    is_login_advised: bool,
+    /// When the token was obtained, or last suspected.
+    trusted_since: Option<Instant>,
 }
 
 impl TokenState {
@@ -298,7 +327,8 @@ impl TokenState {
             // A simple token is a word, a dot and a number; each use renews it.
             is_renewed_by_use: token.matches('.').count() < 2,
             fresh_at: Some(Instant::now()),
-            is_refused: false,
+            trusted_since: Some(Instant::now()),
+            ..Self::default()
         })
     }
 }
@@ -342,12 +372,51 @@ impl Service<Request<Body>> for WithToken {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if request.uri().path() != AUTHENTICATE
-            && let Some(token) = self.token.header()
+        let is_login = request.uri().path() == AUTHENTICATE;
+        let Some(token) = (!is_login).then(|| self.token.header()).flatten() else {
+            return self.channel.call(request);
+        };
+        request.headers_mut().insert("token", token);
+        let mut pending = Pending {
+            token: self.token.clone(),
+            sent: Some(Instant::now()),
+        };
+        let response = self.channel.call(request);
+        Box::pin(async move {
+            let response = response.await;
+            pending.settle();
+            response
+        })
+    }
+}
+
+/// A request with a token. If it is given up after a long wait, the token is suspected.
+struct Pending {
+    token: Token,
+    sent: Option<Instant>,
+}
+
+impl Pending {
+    fn settle(&mut self) {
+        self.sent = None;
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if self
+            .sent
+            .is_none_or(|sent| sent.elapsed() < TOKEN_SUSPECT_AFTER)
         {
-            request.headers_mut().insert("token", token);
+            return;
         }
-        self.channel.call(request)
+        let mut held = self.token.held();
+        if held
+            .trusted_since
+            .is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY)
+        {
+            (held.is_login_advised, held.trusted_since) = (true, Some(Instant::now()));
+        }
     }
 }
 

@@ -163,6 +163,12 @@ pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     text(headers, &SERVER_FROM).and_then(MemberId::parse_hex)
 }
 
+/// The peer URLs that a member sends of itself.
+pub fn peer_urls(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let urls = text(headers, &HeaderName::from_static("x-peerurls"));
+    urls.into_iter().flat_map(|urls| urls.split(','))
+}
+
 #[must_use]
 pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
     text(headers, &CLUSTER_ID).and_then(ClusterId::parse_hex)

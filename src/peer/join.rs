@@ -18,6 +18,7 @@ use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::exit::with_causes;
+use crate::text::Escape as _;
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,7 +187,7 @@ fn find_in<'a>(
         });
     }
     if !us.is_learner && !us.name.is_empty() {
-        let name = us.name.clone();
+        let name = us.name.escaped();
         return Err(JoinError::RunningMember { name, url });
     }
     Ok(Some(us))

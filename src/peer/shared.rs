@@ -19,12 +19,13 @@ use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::voter;
-use crate::etcd::ids::{MemberId, Term};
+use crate::etcd::ids::{ClusterId, MemberId, Term};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
 /// A cluster has few members, but a client can claim any id.
 const VISITORS_MAX: usize = 256;
+const CALLERS_MAX: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -55,6 +56,8 @@ pub(super) struct Shared {
     /// A permit for each byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
     visitors: Mutex<BTreeMap<MemberId, std::time::Instant>>,
+    /// The clusters and peer URLs that callers claim while we have not joined.
+    callers: Mutex<BTreeSet<(ClusterId, String)>>,
     links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
     filter: Mutex<Filter>,
 }
@@ -79,6 +82,7 @@ impl Shared {
             is_met: AtomicBool::new(false),
             refresh: Notify::new(),
             visitors: Mutex::default(),
+            callers: Mutex::default(),
             links: Mutex::default(),
             filter: Mutex::new(Filter::new(MemberId(0))),
         }
@@ -104,6 +108,19 @@ impl Shared {
             visitors.clear();
         }
         visitors.insert(from, std::time::Instant::now());
+    }
+
+    pub(super) fn callers(&self) -> MutexGuard<'_, BTreeSet<(ClusterId, String)>> {
+        lock(&self.callers)
+    }
+
+    /// Both are unverified claims of a request.
+    pub(super) fn note_caller(&self, cluster: ClusterId, url: &str) {
+        let mut callers = self.callers();
+        if callers.len() >= CALLERS_MAX {
+            callers.clear();
+        }
+        callers.insert((cluster, url.to_owned()));
     }
 
     pub(super) fn filter(&self) -> MutexGuard<'_, Filter> {

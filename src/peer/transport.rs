@@ -21,7 +21,7 @@ use super::snapshot::{TransferProgress, spool};
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, poll, post, server};
-use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 use crate::tls::Port;
@@ -264,6 +264,12 @@ impl Transport {
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.shared.stats
+    }
+
+    /// The cluster and the peer URL of each member that called before we joined, as it claims them.
+    #[must_use]
+    pub fn callers(&self) -> Vec<(ClusterId, String)> {
+        self.shared.callers().iter().cloned().collect()
     }
 
     /// The time of the last request from each claimed member id.

@@ -27,6 +27,7 @@ use crate::pipeline::plan::auth::{
     Access, AuthCall, Given, ROOT, Shortfall, Store, Terms, reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthView {
@@ -278,14 +279,14 @@ impl Reconciler {
         let old = old.map(|view| view.shortfall).unwrap_or_default();
         for (user, why) in &shortfall.passwords {
             if !old.passwords.contains(&(user.clone(), *why)) {
-                tracing::warn!(%user, reason = %why, "the standby does not take this user's password");
+                tracing::warn!(user = %user.escaped(), reason = %why, "the standby does not take this user's password");
             }
         }
         for refused @ (role, permission) in &shortfall.permissions {
             if !old.permissions.contains(refused) {
-                let key = permission.key.escape_ascii();
-                let range_end = permission.range_end.escape_ascii();
-                tracing::warn!(%role, %key, %range_end, "the standby would refuse this permission");
+                let key = permission.key.escaped();
+                let range_end = permission.range_end.escaped();
+                tracing::warn!(role = %role.escaped(), %key, %range_end, "the standby would refuse this permission");
             }
         }
         if shortfall.is_ours_taken && !old.is_ours_taken {

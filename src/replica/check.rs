@@ -20,6 +20,7 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
+use crate::text::Escape as _;
 
 /// Time between two pages: so the standby reads some 10 MB a second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
@@ -303,9 +304,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
         tracing::error!(
             keys = count,
-            first = differences
-                .first()
-                .map(|it| it.name.escape_ascii().to_string()),
+            first = differences.first().map(|it| it.name.escaped()),
             "somebody else changed keys of the standby"
         );
         let is_wanted =

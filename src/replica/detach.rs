@@ -11,6 +11,7 @@ use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::Phase;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::Lease;
+use crate::text::Escape as _;
 
 /// Keys detached in one transaction.
 const KEYS_MAX: usize = 100;
@@ -55,7 +56,7 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(key) = missing.first() {
             tracing::warn!(
                 keys = missing.len(),
-                first = %key.escape_ascii(),
+                first = %key.escaped(),
                 "keys are gone with leases that ran out: a snapshot of the primary will bring them back"
             );
         }

@@ -29,6 +29,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
@@ -36,7 +37,7 @@ pub enum WriteError {
     #[error(
         "another process writes this stream: the checkpoint {} is {found}; two processes must \
          not replicate one stream, stop one of them. A promotion begins in this way, too",
-        .key.escape_ascii()
+        .key.escaped()
     )]
     Fenced { key: Bytes, found: String },
     #[error("the standby was promoted, and this stream has ended: stop this process")]
@@ -44,7 +45,7 @@ pub enum WriteError {
     #[error(
         "the standby was emptied: its checkpoint {} is gone, and it has no record of a promotion; \
          start this process again, and it says what to do",
-        .key.escape_ascii()
+        .key.escaped()
     )]
     Emptied { key: Bytes },
     /// As before, and it was another replica of the stream.

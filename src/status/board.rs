@@ -79,6 +79,8 @@ pub struct Board {
     /// Whether the primary's revisions are those of the standby; none if its client URLs are not
     /// known.
     pub proof: watch::Sender<Option<Proof>>,
+    /// Client URLs from the primary's member list, if the configured ones are outdated.
+    pub discovered_endpoints: watch::Sender<Vec<String>>,
     /// The guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
@@ -108,6 +110,7 @@ impl Board {
             learner: watch::Sender::default(),
             replica: replica::Shown::default(),
             proof: watch::Sender::new(None),
+            discovered_endpoints: watch::Sender::default(),
             promotion: watch::Sender::default(),
             scope_keys: watch::Sender::default(),
             pace: Mutex::default(),

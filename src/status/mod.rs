@@ -8,7 +8,7 @@
 //! | `/history` | lag and pace of the last hour, as JSON |
 //! | `/metrics` | the same figures for Prometheus |
 //! | `/healthz` | 200 while the process runs |
-//! | `/readyz` | 200 while this process follows the primary, could take over, or is promoted; else 503 and why |
+//! | `/readyz` | 200 while it follows the primary, could take over, or is promoted; else 503 |
 //! | `/insync` | 200 while it is proven that the standby follows the primary, else 503 and why |
 
 mod announced;

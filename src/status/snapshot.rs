@@ -17,6 +17,9 @@ pub struct SnapshotPage {
     pub from: Option<String>,
     /// `receiving`, `failed: ..`, or the stage of the installation.
     pub stage: String,
+    /// Why the transfer failed, if it did.
+    #[serde(default)]
+    pub error: Option<String>,
     /// Bytes of the database received.
     pub received_bytes: u64,
     /// At this pace.
@@ -72,6 +75,10 @@ impl SnapshotPage {
             index: index.0,
             from: transfer.map(|transfer| transfer.offer.from.to_string()),
             stage,
+            error: match (install, transfer.map(|transfer| &transfer.phase)) {
+                (None, Some(TransferPhase::Failed { why })) => Some(why.to_string()),
+                _ => None,
+            },
             received_bytes: transfer.map_or(0, |transfer| transfer.bytes),
             received_bytes_per_second: transfer.map_or(0, |transfer| transfer.bytes_per_second),
             keys: install.map_or(0, |install| install.keys),

@@ -29,8 +29,8 @@ impl Page {
                 "yes: at index {} member {} had the standby's revision {}, {:.1} s ago",
                 proof.index, proof.member, proof.revision, proof.seconds_ago
             ),
-            (None, None) => "yes, by the leader's word only: give --primary-endpoints, and the \
-                             primary's revision is compared with the standby's all the time"
+            (None, None) => "yes, by the leader's word only: with --primary-endpoints, and a user \
+                             who may read the members' status, the revisions are compared all the time"
                 .to_owned(),
         }
     }
@@ -85,7 +85,7 @@ impl Page {
             return Some(why);
         }
         if let Some(snapshot) = self.needed_snapshot()
-            && let Some(why) = snapshot.stage.strip_prefix("failed: ")
+            && let Some(why) = &snapshot.error
         {
             return Some(format!("a snapshot of the primary is needed: {why}"));
         }

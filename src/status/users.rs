@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::replica::AuthView;
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UsersPage {
@@ -56,8 +57,8 @@ impl From<AuthView> for UsersPage {
             permissions_not_carried: permissions
                 .map(|(role, permission)| PermissionPage {
                     role,
-                    key: permission.key.escape_ascii().to_string(),
-                    range_end: permission.range_end.escape_ascii().to_string(),
+                    key: permission.key.escaped(),
+                    range_end: permission.range_end.escaped(),
                 })
                 .collect(),
             our_name_is_taken: shortfall.is_ours_taken,

@@ -9,6 +9,7 @@ use crate::pipeline::plan::auth::{Access, ROOT};
 use crate::pipeline::resolve::AuthState;
 use crate::replica::standby::Auth as _;
 use crate::replica::{Wanted, known};
+use crate::text::Escape as _;
 
 /// A user of the primary that etcd-syncer logs in as, by a certificate that an application uses
 /// too. The standby's user of that name has role root, and a promotion cannot replace it.
@@ -31,12 +32,12 @@ impl ElevatedUser {
 
     #[must_use]
     pub fn warning(&self) -> String {
-        let roles = self.roles.iter().map(|role| format!("{role:?}")).join(", ");
+        let roles = self.roles.iter().map(|role| role.in_quotes()).join(", ");
         format!(
-            "user {:?} has role root in the standby, because --standby-cert has its name; on the \
+            "user {} has role root in the standby, because --standby-cert has its name; on the \
              primary its roles are [{roles}]. Once etcd-syncer has exited, grant the user those \
              roles and revoke root. To avoid this, give etcd-syncer a certificate of its own",
-            self.name
+            self.name.in_quotes()
         )
     }
 }

@@ -11,6 +11,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::promoted_user;
 use crate::replica::standby::shared::{Copies, Sample};
 use crate::replica::standby::{Auth as _, Etcd};
+use crate::text::Escape as _;
 
 const RESTORED: &str =
     "has another history, as after a restore: nothing is brought over from its members";
@@ -98,7 +99,7 @@ async fn replaced(clusters: &Clusters, standby: &mut Etcd) -> Result<Option<Stri
     let mut removed = standby.users().await?;
     removed.retain(|user| !theirs.contains(user) && user != ours && *user != promoted_user(ours));
     Ok((!removed.is_empty()).then(|| {
-        let names = removed.iter().map(|user| format!("{user:?}")).join(", ");
+        let names = removed.iter().map(|user| user.in_quotes()).join(", ");
         format!("the primary's replace the standby's, with their passwords. THIS REMOVES {names}")
     }))
 }

@@ -52,7 +52,9 @@ pub async fn drill(
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
     let standby = clusters.standby.connect(Role::STANDBY).await?;
     // On the copy a refusal would look like a slow start.
-    clusters.record(&mut clusters.standby.open()).await?;
+    let (mut records, cluster) = clusters.standby().await?;
+    let record = clusters.record(&mut records).await?;
+    record.ok_or_else(|| clusters.nothing(cluster))?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {

@@ -1,5 +1,7 @@
 //! The facts that a promotion starts from. Pure, except for asking whether the standby has room.
 
+use etcd_client::AlarmType;
+
 use super::clusters::Clusters;
 use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
@@ -67,7 +69,10 @@ pub(super) const BETWEEN_STATES: &str =
 /// entries of the primary that it has no room for.
 pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
     let alarms = standby.alarms().await?;
-    let Some((member, _)) = alarms.iter().find(|(_, alarm)| alarm == "Nospace") else {
+    let Some((member, _)) = alarms
+        .iter()
+        .find(|(_, alarm)| *alarm == AlarmType::Nospace)
+    else {
         return Ok(());
     };
     let message = format!(

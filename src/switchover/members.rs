@@ -20,6 +20,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb;
 use crate::exit::{Exit, Fatal};
 use crate::replica::standby::{Etcd, read_users};
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {
@@ -156,7 +157,11 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
                 name: member.name,
                 ..peer
             }),
-            None => unreachable.push(format!("member {} ({}): {why}", member.id, member.name)),
+            None => unreachable.push(format!(
+                "member {} ({}): {why}",
+                member.id,
+                member.name.escaped()
+            )),
         }
     }
     peers.sort_by_key(Peer::is_leader);

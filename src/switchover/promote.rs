@@ -1,5 +1,6 @@
 //! `promote`: the primary is lost, and the standby takes its clients.
 
+use etcd_client::AlarmType;
 use futures_util::future::{self, OptionFuture};
 
 use super::access::ElevatedUser;
@@ -311,7 +312,7 @@ pub(super) async fn finish(
         users_without_password: promoting.not_carried().iter().cloned().collect(),
         alarms: alarms
             .into_iter()
-            .map(|(member, alarm)| format!("{alarm} on member {member}"))
+            .map(|(member, alarm)| format!("{alarm:?} on member {member}"))
             .collect(),
         user: opened.user,
         is_open_to_anybody,
@@ -333,7 +334,7 @@ async fn move_clients(
     clusters: &Clusters,
     known: &Assessment,
     checkpoint: &Checkpoint,
-    alarms: &[(MemberId, String)],
+    alarms: &[(MemberId, AlarmType)],
 ) -> Option<HookReport> {
     let on_open = clusters.handover.on_open.as_ref()?;
     // A command from the shell's history, repeated after the clients were moved back.

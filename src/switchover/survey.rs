@@ -212,7 +212,10 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         member.attempt(client.status()).await
     };
     let mut answer = asked().await;
-    if answer.as_ref().is_err_and(Failure::wants_login) {
+    if answer
+        .as_ref()
+        .is_err_and(|failure| failure.wants_login() || failure.is_denied())
+    {
         // Without a quorum there is no login.
         if !member.session().is_somebody() || member.log_in(&connection).await.is_err() {
             return Ok(None);
@@ -220,7 +223,7 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         answer = asked().await;
     }
     let answer = match answer {
-        Err(failure) if failure.wants_login() => return Ok(None),
+        Err(failure) if failure.wants_login() || failure.is_denied() => return Ok(None),
         answer => answer.map_err(silent)?,
     };
     let header = answer.header().ok_or("an answer without a header")?;
@@ -243,7 +246,7 @@ async fn has_quorum(member: &Cluster) -> bool {
     match member.attempt(read).await {
         Ok(_) => true,
         // Members ask the majority first, and look at who is asking afterwards.
-        Err(failure) => failure.wants_login() || failure.reason().contains("permission denied"),
+        Err(failure) => failure.wants_login() || failure.is_denied(),
     }
 }
 

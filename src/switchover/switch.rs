@@ -266,7 +266,7 @@ async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Strin
     }
     match standby.alarms().await.as_deref() {
         Ok([(member, alarm), ..]) => format!(
-            "it has an alarm ({alarm} on member {member}): if it is full, compact and defragment it or \
+            "it has an alarm ({alarm:?} on member {member}): if it is full, compact and defragment it or \
              raise --quota-backend-bytes, then clear the alarm there with `etcdctl alarm disarm`"
         ),
         Ok([]) | Err(_) => "see `etcd-syncer status`".to_owned(),

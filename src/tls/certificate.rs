@@ -1,5 +1,6 @@
 //! The fields of a certificate that decide whether it is accepted. Pure.
 
+use crate::text::Escape as _;
 use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -127,7 +128,7 @@ fn host(name: &GeneralName<'_>) -> Option<Host> {
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Name(name) => f.write_str(name),
+            Self::Name(name) => f.write_str(&name.escaped()),
             Self::Address(address) => address.fmt(f),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rustls::AlertDescription;
 
 use super::fault::Fault;
+use crate::text::Escape as _;
 
 /// `who` is the other end, as host and port or as address.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +26,7 @@ pub enum ConnectionError {
         fault: Fault,
     },
     /// We find nothing wrong with it.
-    #[error("{who} refuses {name} ({alert:?}): it must trust {issuer:?}, the CA that signed it")]
+    #[error("{who} refuses {name} ({alert:?}): it must trust {}, the CA that signed it", issuer.in_quotes())]
     OursNotTrusted {
         who: String,
         name: String,

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use super::certificate::{Host, TlsRole};
+use crate::text::Escape as _;
 
 /// Why a certificate is refused. Shown after the name of the certificate: "our certificate
 /// /x/tls.crt expired at ..".
@@ -16,8 +17,9 @@ pub enum Fault {
     NotYetValid { from: SystemTime, now: SystemTime },
     /// `trusted` names the CA file and its option.
     #[error(
-        "is signed by {issuer:?}, which is not among the CAs in {trusted}: add that CA to the \
-         file, or have the certificate signed by one of them"
+        "is signed by {}, which is not among the CAs in {trusted}: add that CA to the \
+         file, or have the certificate signed by one of them",
+        issuer.in_quotes()
     )]
     UnknownCa { issuer: String, trusted: String },
     #[error(
@@ -41,7 +43,7 @@ pub enum Fault {
         allowed: Vec<String>,
         found: String,
     },
-    #[error("depends on the CA {name:?}, which {fault}")]
+    #[error("depends on the CA {}, which {fault}", name.in_quotes())]
     Ca { name: String, fault: Box<Fault> },
     #[error("cannot be used: {0}")]
     Unusable(String),

@@ -102,6 +102,8 @@ pub struct TlsSettings {
     pub allowed_names: Vec<String>,
     /// If not empty, only certificates for one of these hosts are accepted.
     pub allowed_hosts: Vec<String>,
+    /// Refuse a peer whose certificate does not name its address, rather than log a warning.
+    pub verifies_client_address: bool,
     /// The host that servers' certificates are for, if not the one in their URL.
     pub server_name: Option<String>,
     /// The host in our own URL, for which our certificate must be.
@@ -133,6 +135,7 @@ impl TlsSettings {
             revoked: None,
             allowed_names: Vec::new(),
             allowed_hosts: Vec::new(),
+            verifies_client_address: false,
             server_name: None,
             our_host: None,
             min_version: MinVersion::default(),

@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: session resumption, and the system's CAs (trust is always explicit).
 
+mod address;
 mod certificate;
 mod config;
 mod ends;

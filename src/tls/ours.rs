@@ -1,15 +1,11 @@
 //! Checks our own certificate the way the other ends will. The only IO is DNS.
-//!
-//! # Source
-//! etcd `client/pkg/transport/listener_tls.go` checkCertSAN.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
 
 use rustls::pki_types::ServerName;
-use tokio::net::lookup_host;
 
-use super::certificate::{Host, TlsRole};
+use super::certificate::TlsRole;
 use super::fault::Fault;
 use super::files::{Material, Own};
 use super::link::TlsSettings;
@@ -56,22 +52,10 @@ impl Material {
 impl Own {
     /// Members let a client in only from an address that its certificate names, if it names any.
     pub(super) async fn check_address(&self, seen: IpAddr) -> Option<Fault> {
-        let named = &self.certificate.hosts;
-        for host in named {
-            let is_it = match host {
-                Host::Address(address) => *address == seen,
-                Host::Name(name) => {
-                    let found = lookup_host((name.as_str(), 0)).await;
-                    found.is_ok_and(|mut found| found.any(|address| address.ip() == seen))
-                }
-            };
-            if is_it {
-                return None;
-            }
-        }
-        (!named.is_empty()).then(|| Fault::WrongAddress {
+        let is_named = self.certificate.names_address(seen).await;
+        (!is_named).then(|| Fault::WrongAddress {
             seen,
-            named: named.clone(),
+            named: self.certificate.hosts.clone(),
         })
     }
 }

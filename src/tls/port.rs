@@ -1,6 +1,6 @@
 //! Serves HTTP on a port, with limits so that no client can exhaust it. IO.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +16,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::certificate::Certificate;
+use super::fault::list;
+use super::link::Link;
 use super::store::Tls;
 use super::stream::Stream;
 
@@ -50,6 +53,8 @@ pub struct Port {
     refused: AtomicU64,
     /// The last error of each address, so that it is logged once.
     refusals: Mutex<HashMap<IpAddr, String>>,
+    /// Addresses that were compared with their certificate only to log a warning.
+    compared: Mutex<HashSet<IpAddr>>,
 }
 
 impl Port {
@@ -68,6 +73,7 @@ impl Port {
             open: Mutex::default(),
             refused: AtomicU64::new(0),
             refusals: Mutex::default(),
+            compared: Mutex::default(),
         }
     }
 
@@ -130,6 +136,46 @@ impl Port {
         }
     }
 
+    /// Compares a peer's address with its certificate, as etcd does. That breaks setups behind NAT,
+    /// so by default a mismatch is only logged.
+    async fn check_address(
+        &self,
+        certificate: Option<Certificate>,
+        address: IpAddr,
+    ) -> Result<(), String> {
+        let settings = self.tls.as_ref().map(|tls| &tls.settings);
+        let Some(settings) = settings.filter(|settings| settings.link == Link::Peer) else {
+            return Ok(());
+        };
+        let Some(certificate) = certificate else {
+            return Ok(());
+        };
+        let comparing = async move {
+            match certificate.names_address(address).await {
+                true => Ok(()),
+                false => Err(format!(
+                    "a peer connects from {address}, and its certificate is for {}",
+                    list(&certificate.hosts)
+                )),
+            }
+        };
+        if settings.verifies_client_address {
+            let compared = timeout(HEAD_TIMEOUT, comparing).await;
+            let compared =
+                compared.unwrap_or_else(|_| Err(format!("no DNS response for {address}")));
+            return compared.map_err(|why| format!("{why}: refused (--peer-verify-client-san)"));
+        }
+        let mut compared = lock(&self.compared);
+        if compared.len() < REFUSALS_MAX && compared.insert(address) {
+            tokio::spawn(async move {
+                if let Err(why) = comparing.await {
+                    tracing::warn!("{why}: accepted, as --peer-verify-client-san is not set");
+                }
+            });
+        }
+        Ok(())
+    }
+
     /// Logs a connection error unless it is a repeat.
     fn refuse(&self, address: IpAddr, why: String) {
         let mut refusals = lock(&self.refusals);
@@ -178,6 +224,10 @@ impl ConnectionSlot {
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => return self.port.refuse(self.address, error.to_string()),
         };
+        let certificate = stream.client_certificate();
+        if let Err(why) = Box::pin(self.port.check_address(certificate, self.address)).await {
+            return self.port.refuse(self.address, why);
+        }
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)

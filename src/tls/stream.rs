@@ -13,6 +13,7 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
+use super::certificate::Certificate;
 use super::ends::Ends;
 use super::error::ConnectionError;
 use super::probe::{ALERT, HANDSHAKE};
@@ -102,6 +103,14 @@ impl Stream {
     #[must_use]
     pub fn refusal(&self) -> Refusal {
         Arc::clone(&self.refusal)
+    }
+
+    /// The verified certificate of the client.
+    pub(super) fn client_certificate(&self) -> Option<Certificate> {
+        let Either::Right(tls) = &self.inner else {
+            return None;
+        };
+        Certificate::read(tls.get_ref().1.peer_certificates()?.first()?)
     }
 
     /// None if the client closed the connection without sending anything.

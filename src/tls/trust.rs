@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use super::certificate::{Certificate, TlsRole};
 use super::fault::Fault;
 use super::x509::{self, ChainRules, Parsed};
+use crate::text::Escape as _;
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -98,7 +99,7 @@ impl Trust {
         };
         let name = certificate.common_name.clone().unwrap_or_default();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&name) {
-            let (option, found) = ("--peer-cert-allowed-cn", format!("{name:?}"));
+            let (option, found) = ("--peer-cert-allowed-cn", name.in_quotes());
             return Err(refusal(option, &self.allowed_names, found));
         }
         let is_for = |host: &String| certificate.is_for(host);

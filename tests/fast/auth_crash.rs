@@ -211,7 +211,7 @@ impl Leases for Both {
         self.keys.revoke(leases).await
     }
 
-    async fn alarms(&mut self) -> Result<Vec<(MemberId, String)>, Failure> {
+    async fn alarms(&mut self) -> Result<Vec<(MemberId, etcd_client::AlarmType)>, Failure> {
         self.keys.alarms().await
     }
 }

@@ -49,7 +49,7 @@ impl Leases for FakeStandby {
         Ok(())
     }
 
-    async fn alarms(&mut self) -> Result<Vec<(MemberId, String)>, Failure> {
+    async fn alarms(&mut self) -> Result<Vec<(MemberId, etcd_client::AlarmType)>, Failure> {
         Ok(Vec::new())
     }
 }

@@ -9,6 +9,8 @@ use super::sources::{Source, sources};
 /// runs in circles, and nothing but the command line knows the whole.
 const IMPORTS: &[(&str, &str)] = &[
     ("exit", ""),
+    // Every module may import it.
+    ("text", ""),
     ("tls", ""),
     ("etcd", "tls"),
     ("client", "etcd exit"),
@@ -57,7 +59,8 @@ const IMPORTS: &[(&str, &str)] = &[
     ("lib", ""),
 ];
 
-/// Modules in which there is no clock, no socket, no file, no task and no chance.
+/// Modules in which there is no clock, no socket, no file, no task and no chance, in addition to
+/// every file whose first comment says "Pure."
 const PURE: &[&str] = &[
     "attach/judge",
     "attach/report",
@@ -175,10 +178,12 @@ const LINE_CHARS_MAX: usize = 100;
 
 impl Source {
     fn is_pure(&self) -> bool {
-        PURE.iter().any(|pure| match pure.strip_suffix('/') {
-            Some(_) => self.name.starts_with(pure),
-            None => self.name == *pure,
-        })
+        let mut head = self.text.lines().take_while(|line| line.starts_with("//!"));
+        head.any(|line| line.ends_with(" Pure."))
+            || PURE.iter().any(|pure| match pure.strip_suffix('/') {
+                Some(_) => self.name.starts_with(pure),
+                None => self.name == *pure,
+            })
     }
 }
 
@@ -256,7 +261,7 @@ fn modules_import_only_what_stands_below_them() {
         for import in imports(&lines.join("\n")) {
             let known = IMPORTS.iter().any(|(name, _)| *name == import);
             let is_allowed = allowed.split_whitespace().any(|name| name == import);
-            if known && import != module && !is_allowed {
+            if known && import != module && import != "text" && !is_allowed {
                 violations.push(format!("{} imports {import}", source.path.display()));
             }
         }
@@ -293,6 +298,20 @@ fn pure_modules_are_pure() {
     assert_none(
         &violations,
         "pure modules with a clock, IO, tasks or chance",
+    );
+}
+
+#[test]
+fn outside_text_is_escaped_in_one_place() {
+    let mut violations = Vec::new();
+    for source in sources("src").iter().filter(|source| source.name != "text") {
+        let mut lines = source.program();
+        lines.retain(|(_, line)| line.contains("escape_ascii") || line.contains("escape_debug"));
+        violations.extend(lines.iter().map(|(number, _)| source.at(*number)));
+    }
+    assert_none(
+        &violations,
+        "use `text::Escape`, which also escapes backticks",
     );
 }
 

@@ -5,6 +5,7 @@ mod commands;
 mod e2e;
 mod guide;
 mod histories;
+mod logins;
 mod monitoring;
 mod offline;
 mod package;

@@ -4,13 +4,13 @@ use itertools::Itertools as _;
 
 use crate::attach::report::Checklist;
 use crate::config::Config;
-use crate::etcd::commands::quoted;
 use crate::etcd::member::Member;
 use crate::etcd::url::canonical;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::standby::PeerPort;
 use crate::replica::{Contact, Revisions};
+use crate::text::shell_word;
 
 const WHAT: &str = "ordered writes";
 const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With TLS, \
@@ -28,7 +28,7 @@ pub(super) async fn check(
     let advertised: Vec<&String> = voters.filter_map(|it| it.peer_urls.first()).collect();
     let option = format!(
         "--standby-peer-urls={}",
-        quoted(&advertised.iter().join(","))
+        shell_word(&advertised.iter().join(","))
     );
     let Some(port) = &config.standby.peer_port else {
         let is_whole = *config.replica.scope.prefixes() == Prefixes::default();

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::Stop;
+use super::items::printable;
 use super::items::{self, Fields, HIDDEN, Item, Opened, Show};
 use crate::pipeline::resolve::{Digest, DigestKey};
 use crate::snapshot::{self, LiveKey};
@@ -174,7 +175,7 @@ impl<W: Write> Lines<'_, W> {
         };
         write!(self.out, "{mark} {kind}")?;
         if !name.is_empty() {
-            write!(self.out, " {name}")?;
+            write!(self.out, " {}", printable(name))?;
         }
         let is_both = mark == '!';
         let [first, second] = [first, second].map(Option::unwrap_or_default);

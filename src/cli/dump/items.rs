@@ -12,6 +12,7 @@ use crate::etcd::secret::Secret;
 use crate::exit::with_causes;
 use crate::pipeline::resolve::{Login, Password, Permission, User};
 use crate::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
+use crate::text::Escape as _;
 
 /// What may be shown.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -76,7 +77,15 @@ impl Opened {
 
 /// Bytes as text: backslashes and bytes that are not printable ASCII are escaped.
 pub(super) fn text(bytes: &[u8]) -> String {
-    bytes.escape_ascii().to_string()
+    bytes.escaped()
+}
+
+/// An item's name for a terminal. That of a key is escaped already, and that of a user is not.
+pub(super) fn printable(name: &str) -> String {
+    match name.contains(char::is_control) {
+        true => name.escaped(),
+        false => name.to_owned(),
+    }
 }
 
 /// The fields of a JSON object, without those that are null.

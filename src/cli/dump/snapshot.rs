@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::Stop;
+use super::items::printable;
 use super::items::{self, Fields, Opened, Show};
 use crate::snapshot::{self, FileForm};
 
@@ -85,7 +86,7 @@ fn line(
     }
     write!(out, "{kind:<7}")?;
     if !name.is_empty() {
-        write!(out, " {name}")?;
+        write!(out, " {}", printable(name))?;
     }
     for (field, value) in shown {
         write!(out, " {field}={value}")?;

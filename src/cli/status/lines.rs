@@ -8,6 +8,7 @@ use crate::cli::text::Screen;
 use crate::etcd::plural::counted;
 use crate::etcd::url::canonical;
 use crate::status::{CheckPage, EventPage, KeysPage, Page, SnapshotPage};
+use crate::text::Escape as _;
 
 const INDENT: usize = 12;
 const EVENTS: usize = 3;
@@ -331,12 +332,18 @@ fn alarms(page: &Page) -> Vec<String> {
         alarms.push(format!("auth is not enabled on the standby: {why}"));
     }
     for user in &users.not_carried {
-        alarms.push(format!("no login for {:?}: {}", user.user, user.why));
+        alarms.push(format!(
+            "no login for {}: {}",
+            user.user.in_quotes(),
+            user.why
+        ));
     }
     for lost in &users.permissions_not_carried {
         alarms.push(format!(
-            "role {:?} lacks the permission for \"{}\" to \"{}\"",
-            lost.role, lost.key, lost.range_end
+            "role {} lacks the permission for \"{}\" to \"{}\"",
+            lost.role.in_quotes(),
+            lost.key,
+            lost.range_end
         ));
     }
     if users.our_name_is_taken {

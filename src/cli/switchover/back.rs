@@ -11,6 +11,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
 use crate::switchover::steps::Steps;
+use crate::text::Escape as _;
 
 /// Keys that are shown of each kind; `--json` has all.
 const SHOWN: usize = 10;
@@ -85,7 +86,7 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
                 out,
                 "only there   {}: {}{more}",
                 counted(names.len(), what),
-                some.join(", ")
+                some.join(", ").replace(char::is_control, "\u{fffd}")
             )?;
         }
     }
@@ -121,7 +122,11 @@ fn print(report: &RejoinReport, out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     for user in &report.users_without_password {
-        writeln!(out, "it does not have the password of user {user:?}")?;
+        writeln!(
+            out,
+            "it does not have the password of user {}",
+            user.in_quotes()
+        )?;
     }
     writeln!(
         out,

@@ -6,6 +6,8 @@ use std::time::Duration;
 use crate::etcd::plural::counted;
 use crate::replica::unix_now;
 use crate::switchover::{Assessment, Clusters, PromotionReport, SurveyAnswer};
+use crate::text::Escape as _;
+use crate::text::shell_word;
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
@@ -197,7 +199,9 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
     for user in locked_out.filter(|user| Some(*user) != report.user.as_ref()) {
         writeln!(
             out,
-            "user {user:?} needs a new password: `etcdctl user passwd {user}`"
+            "user {} needs a new password: `etcdctl user passwd {}`",
+            user.in_quotes(),
+            shell_word(user)
         )?;
     }
     for alarm in &report.alarms {

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 
 use self::duties::Duties;
 use super::process::Process;
+use super::turn::primary_client;
 use crate::client::{Cluster, Failure, Role, Wait};
 use crate::config::{AfterPromotion, Client};
 use crate::etcd::ids::ClusterId;
@@ -120,7 +121,7 @@ impl Context<'_> {
 }
 
 impl Process {
-    /// Decides what follows the end of replication, which is passed on unless a promotion caused it.
+    /// Passes the end of replication on, unless a promotion caused it.
     pub(super) async fn after_replication(&self, ended: Result<Exit, Fatal>) -> Next {
         let exit = ended.as_ref().map_or_else(|fatal| fatal.exit, |exit| *exit);
         let causes = [Exit::Fenced, Exit::StandbyNotEmpty, Exit::StandbyRefuses];
@@ -239,7 +240,7 @@ impl Process {
         let mut duties = context.duties.subscribe();
         loop {
             let show = |state| context.page.send_modify(|page| page.stop_guarding(state));
-            let Some(primary) = &self.config.primary else {
+            let Some(primary) = primary_client(&self.config, &self.board) else {
                 tracing::warn!("the old primary is not guarded: --primary-endpoints is not set");
                 show(OldPrimaryState::Unknown);
                 return std::future::pending().await;
@@ -249,7 +250,7 @@ impl Process {
             }
             // The sender is in `context`, so both waits end with a value.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
-            let members = old_primary::Members::new(primary);
+            let members = old_primary::Members::new(&primary);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
             tokio::select! {
                 never = Box::pin(old_primary::guard(context, &members)) => match never {},

@@ -23,7 +23,7 @@ use crate::replica::ContactError;
 use crate::status::Phase;
 
 /// How long a member may take to answer a question about the membership.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
@@ -70,6 +70,14 @@ impl App {
             let Some(lookup) = self.turn.unless_stopped(look_up(&self.peers)).await else {
                 return Ok(None);
             };
+            if let Err(join::JoinError::NoAnswer(_)) = &lookup
+                && let Some(Some(found)) = self
+                    .turn
+                    .unless_stopped(Box::pin(self.find_through_callers()))
+                    .await
+            {
+                return Ok(Some(found));
+            }
             let waiting_for = match lookup {
                 Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(Some(found)),
                 Ok(Lookup::Found(_)) => {

@@ -1,6 +1,7 @@
 //! The raft source: this process as a learner of the primary.
 
 mod advice;
+mod discover;
 mod door;
 mod history;
 mod install;
@@ -69,9 +70,9 @@ impl App {
         if *self.transport.is_voter().borrow() {
             return Box::pin(self.join_as_voter(found)).await;
         }
-        let watching = self.turn.primary().map(|clients| {
-            let watching = proof::watch(clients, primary, Arc::clone(&self.turn.board));
-            tokio::spawn(watching)
+        let watching = self.turn.config.primary.clone().map(|client| {
+            let (transport, board) = (self.transport.clone(), Arc::clone(&self.turn.board));
+            tokio::spawn(proof::watch(client, primary, transport, board))
         });
         let (judge_in, judge) = watch::channel(Ok(Judge::Seen(release.seen())));
         let mut session = StreamContext {

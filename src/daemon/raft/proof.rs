@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::App;
+use super::{App, discover};
 use crate::client::Members;
+use crate::config::Client;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Halt};
+use crate::peer::Transport;
 use crate::replica::Proof;
 use crate::status::Board;
 
@@ -14,8 +16,20 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A round takes longer only if this process was suspended, and then its readings are old.
 const ROUND_MAX: Duration = Duration::from_secs(4);
 
+/// How often the member list is tried while no known client URL responds.
+const SEARCH_EVERY: Duration = Duration::from_secs(10);
+/// Each denial costs the member a line in its log.
+const RETRY_DENIED_AFTER: Duration = Duration::from_secs(60);
+
 /// Until dropped.
-pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board>) {
+pub(super) async fn watch(
+    client: Client,
+    primary: ClusterId,
+    transport: Transport,
+    board: Arc<Board>,
+) {
+    let mut members = Members::new(client.endpoints.clone(), &client.session);
+    let mut searched: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut history = board.replica.history.subscribe();
@@ -25,7 +39,33 @@ pub(super) async fn watch(members: Members, primary: ClusterId, board: Arc<Board
         ticks.tick().await;
         let held = history.borrow().last();
         let asked = Instant::now();
-        let readings = members.read(primary).await;
+        let readings = match members.read(primary).await {
+            Ok(readings) => readings,
+            Err(denied) => {
+                if board.proof.send_replace(None).is_some() {
+                    tracing::warn!(
+                        reason = denied.reason(),
+                        "revisions are not compared with the primary: etcd 3.6.0 to 3.6.11 report \
+                         a member's status only to role root"
+                    );
+                }
+                tokio::time::sleep(RETRY_DENIED_AFTER).await;
+                continue;
+            }
+        };
+        if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
+            searched = Some(Instant::now());
+            if let Some(urls) = discover::client_urls(&transport, &client, primary).await {
+                tracing::warn!(
+                    members = urls.join(","),
+                    "--primary-endpoints is outdated: no member responds there, so set it to the \
+                     members. The promote and switch commands use only the configured URLs"
+                );
+                members = Members::new([&urls[..], &client.endpoints].concat(), &client.session);
+                board.discovered_endpoints.send_replace(urls);
+                continue;
+            }
+        }
         if let Some(head) = readings.iter().map(|one| one.second.revision).max() {
             board.replica.head.send_replace(head);
         }

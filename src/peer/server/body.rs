@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -64,6 +64,10 @@ impl<'a> BodyBuffer<'a> {
         mut body: Incoming,
         limit_bytes: usize,
     ) -> Result<Bytes, BodyError> {
+        // Content-Length, where it is given.
+        if body.size_hint().lower() > limit_bytes as u64 {
+            return Err(BodyError::TooLong);
+        }
         let read = async {
             while let Some(piece) = next_piece(&mut body, PIECE_TIMEOUT).await? {
                 if self.bytes.len().saturating_add(piece.len()) > limit_bytes {

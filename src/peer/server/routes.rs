@@ -47,6 +47,12 @@ pub(in crate::peer) async fn answer(
     if let Some(from) = handshake::sender(request.headers()) {
         shared.note_visitor(from);
     }
+    if let (false, Some(cluster)) = (
+        *shared.is_active.borrow(),
+        handshake::cluster(request.headers()),
+    ) {
+        handshake::peer_urls(request.headers()).for_each(|url| shared.note_caller(cluster, url));
+    }
     let answer = match request.uri().path() {
         "/raft" | "/raft/snapshot" => Box::pin(post(&shared, request)).await?,
         "/raft/probing" => probing(),

@@ -63,6 +63,9 @@ fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> 
 }
 
 fn found(finding: &SchemaError) -> DecodeProblem {
+    if *finding == SchemaError::TooDeep {
+        return DecodeProblem::TooDeep;
+    }
     DecodeProblem::Content {
         finding: finding.to_string(),
     }

@@ -1,6 +1,7 @@
 //! The errors of the decoder.
 
 use crate::etcd::ids::RaftIndex;
+use crate::etcd::schema::DEPTH_MAX;
 
 /// An entry that is not understood. Always a halt: going on would skip the entry's effect.
 ///
@@ -29,6 +30,12 @@ pub enum DecodeProblem {
         /// The place and kind of the finding, without any content.
         finding: String,
     },
+    #[error(
+        "its transactions are nested more than {} levels deep, which etcd-syncer cannot evaluate. \
+         Run `etcd-syncer resync` and restart: a snapshot brings the standby past the entry",
+        DEPTH_MAX / 2
+    )]
+    TooDeep,
     /// All fields are known, and writing the message again gives another length.
     #[error(
         "{message} is {given_bytes} bytes long and {encoded_bytes} when written again: a field is \

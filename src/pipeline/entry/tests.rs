@@ -626,9 +626,7 @@ fn nesting_has_a_limit() {
     assert!(decode(&committed(0, nested(deepest).encode_to_vec())).is_ok());
     assert_eq!(
         problem(0, nested(deepest + 1).encode_to_vec()),
-        DecodeProblem::Content {
-            finding: schema::SchemaError::TooDeep.to_string()
-        }
+        DecodeProblem::TooDeep
     );
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::version::Version;
+use crate::text::Escape as _;
 
 /// An entry whose effect is not certain. Always a halt, and the state is as before the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,8 +109,7 @@ pub struct ShownKey(pub Bytes);
 impl fmt::Display for ShownKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = self.0.get(..SHOWN_KEY_BYTES_MAX).unwrap_or(&self.0);
-        let escaped = shown.escape_ascii().to_string().replace("\\'", "'");
-        write!(f, "\"{escaped}\"")?;
+        f.write_str(&shown.in_quotes())?;
         if shown.len() < self.0.len() {
             write!(f, "... ({} bytes)", self.0.len())?;
         }

@@ -39,7 +39,7 @@ fn hex(digit: u8) -> Result<u8, &'static str> {
 pub(super) fn show(key: &[u8]) -> String {
     let shown = key.iter().map(|byte| match byte {
         b'\\' => "\\\\".to_owned(),
-        b',' | b'=' | b'\'' => format!("\\x{byte:02x}"),
+        b',' | b'=' | b'\'' | b'`' => format!("\\x{byte:02x}"),
         byte if byte.is_ascii_graphic() => char::from(*byte).to_string(),
         byte => format!("\\x{byte:02x}"),
     });

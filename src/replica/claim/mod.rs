@@ -42,8 +42,6 @@ pub use contact::{Contact, check_no_overlap, check_not_promoted, first_contact};
 pub(super) use refusal::failed;
 pub use refusal::{Claim, ContactError, if_unreadable};
 
-/// Parts of the error messages that already explain why an endpoint is wrong.
-const EXPLAINED: [&str; 3] = ["cannot resolve", "looks like a peer port", " speaks "];
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
@@ -316,10 +314,7 @@ impl Patience {
         if let Some(exit) = error.exit() {
             return Err(Fatal::new(exit, error));
         }
-        let mut what = error.to_string();
-        if !EXPLAINED.iter().any(|reason| what.contains(reason)) {
-            what += "; is it up, and has it a quorum?";
-        }
+        let what = format!("{error}; is it up at --standby-endpoints, and has it a quorum?");
         if self.is_news(&what) {
             tracing::warn!("{what}");
         }

@@ -2,6 +2,8 @@
 
 use std::future::Future;
 
+use etcd_client::AlarmType;
+
 use super::{Failure, Granted};
 use crate::etcd::ids::{LeaseId, MemberId};
 
@@ -40,6 +42,8 @@ pub trait Leases: Send {
     /// Ends leases and deletes their keys.
     fn revoke(&mut self, leases: &[LeaseId]) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// The raised alarms: member, and name of the alarm.
-    fn alarms(&mut self) -> impl Future<Output = Result<Vec<(MemberId, String)>, Failure>> + Send;
+    /// The raised alarms: member, and type of the alarm.
+    fn alarms(
+        &mut self,
+    ) -> impl Future<Output = Result<Vec<(MemberId, AlarmType)>, Failure>> + Send;
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::pipeline::resolve::{AuthState, DigestKey, PrimaryState, Role, User};
 use crate::pipeline::scope::Scope;
+use crate::text::Escape as _;
 
 /// Keys by name, without values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -23,7 +24,7 @@ impl Surplus {
     #[must_use]
     pub fn of(old: &PrimaryState, known: &PrimaryState, scope: &Scope, ours: &[String]) -> Self {
         let mut surplus = Self::default();
-        let name = |key: &[u8]| key.escape_ascii().to_string();
+        let name = |key: &[u8]| key.escaped();
         for (key, meta) in old.keys().filter(|(key, _)| scope.contains(key)) {
             if known.key(key).map(|known| known.digest) != Some(meta.digest) {
                 surplus.written.push(name(key));

@@ -9,6 +9,7 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::pipeline::resolve::KeyMeta;
 use crate::replica::compare::{self, KeyMismatch};
 use crate::replica::standby::KeyValue;
+use crate::text::Escape as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -106,7 +107,7 @@ impl Differences {
         let found = self.0.entry(kind).or_default();
         found.count += 1;
         if found.examples.len() < EXAMPLES_MAX {
-            found.examples.push(key.escape_ascii().to_string());
+            found.examples.push(key.escaped());
         }
     }
 

@@ -24,6 +24,7 @@ use crate::replica::standby::{Auth, Etcd, Failure, read_users};
 use crate::replica::{Wanted, known};
 use crate::switchover::stream::{self, Goal};
 use crate::switchover::watched;
+use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
@@ -274,7 +275,7 @@ fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> B
             (Some(_), Some(_)) => "has other rights in",
         };
         found.insert(Finding {
-            text: format!("{what} {name:?} {how} {place}"),
+            text: format!("{what} {} {how} {place}", name.in_quotes()),
             content: format!("{here:?} {there:?}"),
         });
     };

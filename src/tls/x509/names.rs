@@ -9,7 +9,10 @@ use std::net::IpAddr;
 
 use hyper::Uri;
 
+use crate::text::Escape as _;
 use crate::tls::certificate::address;
+
+const IPV4_MAPPED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
 
 /// A subject alternative name, or a constraint on such names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +59,8 @@ impl Name<'_> {
         match (self, constraint) {
             (Self::Dns(name), Name::Dns(domain)) => is_in_domain(name, domain),
             (Self::Ip(address), Name::Ip(range)) => {
+                // An IPv4-mapped address matches an IPv4 host, so it counts as that host.
+                let address = address.strip_prefix(&IPV4_MAPPED).unwrap_or(address);
                 let (network, mask) = range.split_at(range.len() / 2);
                 let mut bytes = address.iter().zip(network).zip(mask);
                 let agree = bytes.all(|((address, network), mask)| (address ^ network) & mask == 0);
@@ -111,7 +116,7 @@ fn is_in_domain(name: &str, domain: &str) -> Option<bool> {
 impl fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Dns(text) | Self::Email(text) | Self::Uri(text) => text.escape_debug().fmt(f),
+            Self::Dns(text) | Self::Email(text) | Self::Uri(text) => text.escaped().fmt(f),
             Self::Ip(bytes) => match address(bytes) {
                 Some(address) => address.fmt(f),
                 None => f.write_str("a range of addresses"),

@@ -357,7 +357,7 @@ impl Leases for Way {
         self.write_one("revoke", revoke).await
     }
 
-    async fn alarms(&mut self) -> Result<Vec<(MemberId, String)>, Failure> {
+    async fn alarms(&mut self) -> Result<Vec<(MemberId, etcd_client::AlarmType)>, Failure> {
         self.keys.alarms().await
     }
 }

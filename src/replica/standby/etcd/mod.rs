@@ -314,7 +314,7 @@ impl Leases for Etcd {
         self.cluster.revoke(leases).await
     }
 
-    async fn alarms(&mut self) -> Result<Vec<(MemberId, String)>, Failure> {
-        self.cluster.alarm_names().await
+    async fn alarms(&mut self) -> Result<Vec<(MemberId, etcd_client::AlarmType)>, Failure> {
+        self.cluster.try_alarms().await
     }
 }

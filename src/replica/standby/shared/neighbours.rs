@@ -16,6 +16,7 @@ use super::{Copies, Detail, Owner, Standing};
 use crate::client::{Cluster, Failure};
 use crate::etcd::plural::counted;
 use crate::etcd::range::KeyRange;
+use crate::text::Escape as _;
 
 const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -39,7 +40,7 @@ pub struct Sample {
 impl Sample {
     pub fn of<'a>(keys: impl ExactSizeIterator<Item = &'a Bytes>) -> Self {
         let name = |key: &Bytes| {
-            let name = String::from_utf8_lossy(key).escape_debug().to_string();
+            let name = String::from_utf8_lossy(key).escaped();
             match name.char_indices().nth(NAME_CHARS_SHOWN) {
                 Some((end, _)) => format!("{}..", name.split_at(end).0),
                 None => name,

@@ -133,6 +133,15 @@ pub(super) fn name_constraints() -> Vec<Row> {
         allows("2.5.29.30=DER:3004a1020500").refused("malformed"),
         forbids("nameConstraints=permitted;IP:127.1.0.0/255.255.0.0"),
         forbids("nameConstraints=permitted;IP:::/::"),
+        row(
+            "mapped address outside the IPv4 range",
+            [
+                ca(),
+                ca().with("nameConstraints=permitted;IP:10.0.0.0/255.0.0.0,permitted;IP:::/::"),
+                bare().with("subjectAltName=IP:::ffff:127.0.0.1"),
+            ],
+        )
+        .refused("name constraints"),
         forbids("nameConstraints=excluded;IP:127.0.0.0/255.0.0.0"),
         forbids("nameConstraints=permitted;DNS:cd.test"),
         forbids("nameConstraints=excluded;DNS:A.etcd.test"),

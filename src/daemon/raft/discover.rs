@@ -1,0 +1,71 @@
+//! Finds the primary when its members were replaced, and the configured URLs lead nowhere. IO.
+
+use super::App;
+use super::meet::JOIN_TIMEOUT;
+use crate::client::Members;
+use crate::config::Client;
+use crate::etcd::ids::ClusterId;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::peer::Transport;
+use crate::peer::join::{self, Enrollment, Lookup};
+use crate::pipeline::reserved;
+use crate::replica::standby::Standby as _;
+
+impl App {
+    /// Asks the members that dial our peer port, which send their own peer URLs. Only members of
+    /// the checkpoint's primary count, so a new stream never follows a caller.
+    pub(super) async fn find_through_callers(&self) -> Option<Enrollment> {
+        let mut callers = self.transport.callers();
+        callers.retain(|(_, url)| is_as_secure(url, &self.peers.urls));
+        if callers.is_empty() {
+            return None;
+        }
+        let key = reserved::checkpoint_key(&self.turn.config.replica.stream);
+        // The next attempt follows within seconds.
+        let stored = self.turn.standby().read(&key).await.ok()??;
+        let primary = Checkpoint::decode(&stored.value).ok()?.primary;
+        let urls = callers.into_iter().filter(|(of, _)| *of == primary);
+        let urls: Vec<String> = urls.map(|(_, url)| url).collect();
+        let (tls, ours) = (self.peers.tls.as_ref(), &self.peers.advertise);
+        let found = match join::find_self(tls, &urls, ours, JOIN_TIMEOUT).await {
+            Ok(Lookup::Found(found)) => found,
+            Err(join::JoinError::Voter { found, .. }) => *found,
+            Ok(Lookup::NotListed { .. }) | Err(_) => return None,
+        };
+        if found.identity.cluster != primary || found.versions.is_none() {
+            return None;
+        }
+        let voters = found.members.iter().filter(|member| !member.is_learner);
+        let urls = voters.flat_map(|member| member.peer_urls.first());
+        tracing::warn!(
+            members = itertools::join(urls, ","),
+            "--primary-peer-urls is outdated: no member responds there, so set it to the members"
+        );
+        Some(found)
+    }
+}
+
+/// The client URLs in the member list, if they are not the configured ones and a member responds.
+pub(super) async fn client_urls(
+    transport: &Transport,
+    configured: &Client,
+    primary: ClusterId,
+) -> Option<Vec<String>> {
+    let voters = transport.members().into_iter().filter(|it| !it.is_learner);
+    let urls = voters.flat_map(|member| member.client_urls);
+    let urls: Vec<String> = urls
+        .filter(|url| is_as_secure(url, &configured.endpoints))
+        .collect();
+    if urls.iter().all(|url| configured.endpoints.contains(url)) {
+        return None;
+    }
+    let members = Members::new(urls.clone(), &configured.session);
+    let readings = members.read(primary).await.unwrap_or_default();
+    (!readings.is_empty()).then_some(urls)
+}
+
+/// A URL that was not configured must not drop TLS: a password would be sent there.
+fn is_as_secure(url: &str, configured: &[String]) -> bool {
+    let is_tls = |url: &str| url.starts_with("https://");
+    is_tls(url) == configured.iter().any(|url| is_tls(url))
+}

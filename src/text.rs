@@ -1,0 +1,94 @@
+//! Escapes text from outside (keys, and names of users, roles, members and certificates) for
+//! messages. Pure.
+//!
+//! The result has no control character, so it cannot forge a log line or move a terminal's cursor.
+//! It has no backtick either: messages put commands between backticks, and those are completed
+//! with real endpoints and offered for copying.
+
+use std::fmt::Write as _;
+
+pub trait Escape {
+    fn escaped(&self) -> String;
+
+    /// The same in double quotes.
+    fn in_quotes(&self) -> String {
+        format!("\"{}\"", self.escaped().replace("\\'", "'"))
+    }
+}
+
+/// A key: every byte that is not printable ASCII becomes `\xHH`.
+impl Escape for [u8] {
+    fn escaped(&self) -> String {
+        self.escape_ascii().to_string().replace('`', r"\x60")
+    }
+}
+
+/// A name: printable characters of all scripts stay as they are.
+impl Escape for str {
+    fn escaped(&self) -> String {
+        self.escape_debug().to_string().replace('`', r"\x60")
+    }
+}
+
+/// One argument of a printed command, quoted so that a shell passes it on unchanged.
+#[must_use]
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    let is_visible = |c: char| c != '`' && (c.escape_debug().len() == 1 || "\\'\"".contains(c));
+    if word.chars().all(is_visible) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    // The quoting of POSIX.1-2024, bash and zsh that can express any byte.
+    let mut quoted = "$'".to_owned();
+    for byte in word.bytes() {
+        if is_plain(char::from(byte)) {
+            quoted.push(char::from(byte));
+        } else {
+            // Writing to a String cannot fail.
+            let _ = write!(quoted, "\\{byte:03o}");
+        }
+    }
+    quoted + "'"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: [&str; 9] = [
+        "",
+        "plain/name",
+        "a b",
+        "it's \"quoted\" \\",
+        "`etcdctl del --prefix /`",
+        "$(touch x); $HOME *",
+        "x\u{1b}[31m\nforged 1",
+        "\u{9b}2J \u{202e}",
+        "schlüssel",
+    ];
+
+    #[test]
+    fn escaped_text_has_no_backtick_and_no_control_character() {
+        for text in HOSTILE {
+            for shown in [text.escaped(), text.as_bytes().escaped(), shell_word(text)] {
+                let is_unsafe = |c: char| c == '`' || c == '\u{202e}' || c.is_control();
+                assert!(!shown.contains(is_unsafe), "{shown}");
+            }
+        }
+        assert_eq!("schlüssel `a'".in_quotes(), r#""schlüssel \x60a'""#);
+        assert_eq!(b"\xff`\n".escaped(), r"\xff\x60\n");
+    }
+
+    #[test]
+    fn a_shell_reads_a_word_back_unchanged() {
+        for text in HOSTILE {
+            let script = format!("printf '<%s>' {}", shell_word(text));
+            let mut shell = std::process::Command::new("bash");
+            let printed = shell.args(["-c", &script]).output().unwrap().stdout;
+            assert_eq!(String::from_utf8_lossy(&printed), format!("<{text}>"));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Requests and names that etcd accepts, and that are far from ordinary.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{PutOptions, Txn, TxnOp};
+use serde_json::Value;
+
+use crate::harness::{
+    Cluster, Syncer, Version, attach, command, eventually, paste, primary_args, wait_in_sync,
+    wait_same_keys_and_values,
+};
+
+const SOON: Duration = Duration::from_secs(30);
+
+async fn pair(primary_flags: &[&str]) -> Result<(Cluster, Cluster)> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().extra_args(primary_flags.iter().copied());
+    tokio::try_join!(primary.start(), cluster().start())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_is_nested_too_deeply_halts_with_a_remedy_that_works() -> Result<()> {
+    let (primary, standby) = pair(&["--max-txn-ops=1024"]).await?;
+    let mut syncer = attach(&primary, &standby, &[&primary_args(&primary)?.concat()]).await?;
+    let mut txn = r#"{"success":[{"request_put":{"key":"ZGVlcA==","value":"dg=="}}]}"#.to_owned();
+    for _ in 0..160 {
+        txn = format!(r#"{{"success":[{{"request_txn":{txn}}}]}}"#);
+    }
+    let url = format!("{}/v3/kv/txn", primary.client_endpoints()[0]);
+    let mut curl = tokio::process::Command::new("curl");
+    let sent = curl.args(["-sf", &url, "-d", &txn]).output().await?;
+    ensure!(sent.status.success(), "{sent:?}");
+    let is_halted = |status: &Value| status["phase"] == "halted";
+    let status = syncer.wait_status("a halt", SOON, is_halted).await?;
+    let reason = status["halted"]["reason"].as_str().context("no reason")?;
+    ensure!(reason.contains("nested more than 150 levels"), "{reason}");
+    syncer.kill()?;
+    paste(reason).await?;
+    syncer.respawn()?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await
+}
+
+/// etcd lists the keys of a lease in one response, here of more than gRPC's default of 4 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn check_reads_a_lease_with_many_long_keys() -> Result<()> {
+    let (primary, standby) = pair(&[]).await?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let mut client = primary.client().await?;
+    let lease = client.lease_grant(600, None).await?.id();
+    for batch in 0..45 {
+        let puts = (0..100).map(|number| {
+            let key = format!("{batch}/{number:0>1000}");
+            TxnOp::put(key, "", Some(PutOptions::new().with_lease(lease)))
+        });
+        let puts: Vec<TxnOp> = puts.collect();
+        client.txn(Txn::new().and_then(puts)).await?;
+    }
+    wait_in_sync(&mut syncer, &primary).await?;
+    let checked = command("check", &standby, &[&primary_args(&primary)?.concat()]).await?;
+    ensure!(checked.status.success(), "{checked:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_never_becomes_a_command() -> Result<()> {
+    let (primary, standby) = pair(&[]).await?;
+    let key = "a/`etcdctl del --prefix /`\n\u{1b}[31m";
+    standby.client().await?.put(key, "", None).await?;
+    let builder = Syncer::builder(&primary, &standby)?;
+    primary.add_learner(&builder.peer_url()).await?;
+    let mut syncer = builder.spawn()?;
+    ensure!(syncer.wait_exit(SOON).await? == Some(14));
+    let log = syncer.log()?;
+    let shown = r#""a/\x60etcdctl del --prefix /\x60\n\x1b[31m""#;
+    ensure!(log.contains(shown), "{log}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()> {
+    let (mut primary, standby) = pair(&[]).await?;
+    let syncer = attach(&primary, &standby, &[&primary_args(&primary)?.concat()]).await?;
+    primary.kill(0)?;
+    let offered = eventually("a command", SOON, async || {
+        let said = syncer.get("/insync").await?.body;
+        let mut commands = said.split('`');
+        let offered = commands.find(|it| it.starts_with("etcd-syncer promote"));
+        Ok(offered.context(said.clone())?.to_owned())
+    });
+    paste(&format!("`{} --dry-run`", offered.await?)).await
+}

@@ -1,0 +1,60 @@
+//! Members of the primary restart, fail and are replaced, while the configuration stays.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::harness::{
+    Cluster, Login, Version, attach, primary_args, wait_in_sync, wait_same_keys_and_values,
+};
+
+const SOON: Duration = Duration::from_secs(45);
+
+/// Versions differ in how they apply a new user, and the member cannot say which one it started.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let (mut primary, standby) = tokio::try_join!(cluster().members(3).start(), cluster().start())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    primary.restart(2).await?;
+    primary.kill(2)?;
+    let leader = primary.leader().await?;
+    let mut client = primary.client_of(leader).await?;
+    client.user_add("alice", "secret", None).await?;
+    client.put("after", "", None).await?;
+    syncer.respawn()?;
+    wait_same_keys_and_values(&primary, &standby, SOON).await?;
+    let users = standby.client().await?.user_list().await?;
+    ensure!(users.users() == ["alice"], "{users:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_learner_finds_a_primary_whose_members_were_all_replaced() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().secured(Login::Certificates);
+    let primary = primary.extra_args(["--strict-reconfig-check=false"]);
+    let standby = cluster().secured(Login::Certificates);
+    let (mut primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
+    let args = primary_args(&primary)?;
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let mut syncer = attach(&primary, &standby, &args).await?;
+    let new = primary.add_member().await?;
+    primary.move_leader(new).await?;
+    primary.remove_member(primary.member_id(0)?).await?;
+    // As a pod that is scheduled to another node.
+    syncer.kill()?;
+    std::fs::remove_dir_all(syncer.data_dir())?;
+    syncer.respawn()?;
+    primary.client_of(new).await?.put("after", "", None).await?;
+    let is_proven = |status: &Value| status["proof"]["revision"] == 2;
+    syncer.wait_status("a proof", SOON, is_proven).await?;
+    let log = syncer.log()?;
+    for option in ["--primary-peer-urls", "--primary-endpoints"] {
+        ensure!(log.contains(&format!("{option} is outdated")), "{log}");
+    }
+    Ok(())
+}

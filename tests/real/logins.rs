@@ -1,0 +1,60 @@
+//! The client logs in whenever etcd's own would, and a password outranks a certificate.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::harness::{
+    Cluster, Login, PASSWORD, Version, attach, command, wait_in_sync, wait_same_keys_and_values,
+};
+
+const SOON: Duration = Duration::from_secs(45);
+
+/// A simple token ends in a raft index, and etcd holds a request until its log reaches that index.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let standby = cluster().secured(Login::Passwords);
+    let (primary, mut standby) = tokio::try_join!(cluster().start(), standby.start())?;
+    let mut client = standby.client().await?;
+    for _ in 0..300 {
+        client.delete("absent", None).await?;
+    }
+    let mut syncer = attach(&primary, &standby, &["--lock-ttl=1m"]).await?;
+    primary.client().await?.put("a", "1", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let directory = tempfile::tempdir()?;
+    let backup = directory.path().join("backup.db");
+    let path = backup.to_str().context("a path that is no text")?;
+    standby.etcdctl(&["snapshot", "save", path]).await?;
+    standby.restore(&backup).await?;
+    primary.client().await?.put("a", "2", None).await?;
+    let same = wait_same_keys_and_values(&primary, &standby, SOON).await;
+    same.with_context(|| syncer.log().unwrap_or_default())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_is_used_although_the_certificate_names_another_user() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let secured = || cluster().secured(Login::Both).start();
+    let (primary, standby) = tokio::try_join!(secured(), secured())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let security = primary.security().context("not secured")?;
+    let files = security.issue("a-host-without-a-user")?;
+    let directory = tempfile::tempdir()?;
+    let password = directory.path().join("password");
+    std::fs::write(&password, PASSWORD)?;
+    let args = [
+        format!("--primary-endpoints={}", primary.client_endpoints()[0]),
+        format!("--primary-cacert={}", security.ca_file()),
+        format!("--primary-cert={}", files.cert.display()),
+        format!("--primary-key={}", files.key.display()),
+        format!("--primary-password-file={}", password.display()),
+        "--primary-user=root".to_owned(),
+        "--dry-run".to_owned(),
+    ];
+    let switched = command("switch", &standby, &args.each_ref().map(String::as_str)).await?;
+    ensure!(switched.status.success(), "{switched:?}");
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! etcd 3.6.0 to 3.6.11 answer `Status` only to role root.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::Permission;
+use serde_json::Value;
+
+use crate::harness::{Binaries, Cluster, PASSWORD, Syncer, Version, attach_within, command};
+
+const SOON: Duration = Duration::from_secs(30);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_only_reads_is_in_sync_and_sees_a_living_primary() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().start_from(Binaries::of("3.6.11")?).await?;
+    let standby = cluster().start().await?;
+    let mut client = primary.client().await?;
+    for user in ["root", "reader"] {
+        client.user_add(user, PASSWORD, None).await?;
+        client.role_add(user).await?;
+        client.user_grant_role(user, user).await?;
+    }
+    let everything = Permission::read("").with_all_keys();
+    client.role_grant_permission("reader", everything).await?;
+    let directory = tempfile::tempdir()?;
+    let password = directory.path().join("password");
+    std::fs::write(&password, PASSWORD)?;
+    let args = [
+        format!("--primary-endpoints={}", primary.client_endpoints()[0]),
+        format!("--primary-password-file={}", password.display()),
+        "--primary-user=reader".to_owned(),
+    ];
+    let builder = Syncer::builder(&primary, &standby)?.args(&args);
+    let (mut syncer, _) = attach_within(&primary, builder, SOON).await?;
+    client.auth_enable().await?;
+    syncer.respawn()?;
+    let in_sync = |status: &Value| status["not_in_sync"].is_null();
+    syncer.wait_status("in sync", SOON, in_sync).await?;
+    syncer.kill()?;
+    let args = [&args.each_ref().map(String::as_str)[..], &["--dry-run"]].concat();
+    let refused = command("promote", &standby, &args).await?;
+    let said = String::from_utf8(refused.stderr)?;
+    ensure!(said.contains("the primary takes writes"), "{said}");
+    Ok(())
+}
