@@ -130,6 +130,14 @@ impl Cluster {
         Self::new(options, self.session.clone())
     }
 
+    /// The same cluster and login, for a task whose requests must not delay ours.
+    #[must_use]
+    pub fn another_connection(&self) -> Self {
+        let another = Self::new(self.options.clone(), self.session.clone());
+        another.place().endpoint = self.place().endpoint;
+        another
+    }
+
     /// The same cluster as another user with the same password.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {

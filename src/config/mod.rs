@@ -339,6 +339,8 @@ impl RunArgs {
             ..self.stream.check(&standby)?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
+        let data_dir = process.data_dir.unwrap_or_else(data_dir);
+        replica.stray_file = Some(replica::stray_file_in(&data_dir));
         let status = Protection {
             link: Link::Status,
             cert: process.status_cert_file,
@@ -377,7 +379,7 @@ impl RunArgs {
             status_tls: status,
             source,
             primary,
-            data_dir: process.data_dir.unwrap_or_else(data_dir),
+            data_dir,
             replica,
             standby,
             lock_ttl: process.lock_ttl,

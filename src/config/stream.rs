@@ -174,6 +174,7 @@ impl StreamArgs {
             revisions: self.revisions,
             exact_replay_max: self.exact_replay_max,
             check_every: None,
+            stray_file: None,
             obeys_resync: true,
             user: standby.user.clone(),
             access: standby.access,

@@ -54,6 +54,12 @@ impl Version {
         !self.is_final
     }
 
+    /// Earlier versions answer a watch's progress request ahead of its events.
+    #[must_use]
+    pub fn orders_progress(self) -> bool {
+        self >= Self::new(3, 5, 8) || (self.line() == (3, 4) && self.patch >= 25)
+    }
+
     /// Major and minor, which decide compatibility.
     #[must_use]
     pub fn line(self) -> (u32, u32) {

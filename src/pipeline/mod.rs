@@ -180,6 +180,15 @@ impl Pipeline {
         all.any(|update| update.change.has_writes(&self.scope))
     }
 
+    /// The same for one key, under the primary's name.
+    #[must_use]
+    pub fn is_ahead_for(&self, key: &[u8]) -> bool {
+        let mut all = self.open().iter().chain(self.held());
+        all.any(|Update { change, .. }| {
+            change.puts.contains_key(key) || change.deletes.contains(key)
+        })
+    }
+
     /// True if every update in the state is in a batch that was yielded.
     #[must_use]
     pub fn is_settled(&self) -> bool {

@@ -2,8 +2,8 @@
 //! changes that other clients made to them. IO.
 //!
 //! Nothing else writes the keys of a stream, so a difference is a client's mistake, or damage.
-//! A key that is missing or has another value is taken from the primary's client URLs, if they are
-//! known, and only if that is the value that the ledger has the digest of.
+//! [`super::stray`] notices a client's write within seconds; this comparison finds what left no
+//! trace in the standby's history, and has it saved and repaired in the same way.
 //!
 //! `check --repair` asks for a comparison at once by a key of its own, which is deleted at the end.
 
@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::compare::{Difference, KeyMismatch, differences};
+use super::compare::{Difference, differences};
 use super::standby::{Auth, Leases, Pages, Standby};
+use super::stray::{KEYS_PER_REPAIR, corrections};
 use super::{CommitError, Replica, ReplicaOptions, WriteError};
 use crate::client::Members;
 use crate::etcd::range::KeyRange;
@@ -34,8 +35,6 @@ const SOON: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 /// How often to put back the shared keys that other writers have deleted.
 const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
-/// Keys that are mended while batches wait.
-const MENDED_MAX: usize = 50;
 /// Comparisons for one request, as long as each of them mends something and leaves something.
 const PASSES_MAX: u32 = 5;
 
@@ -118,6 +117,7 @@ impl<S: Standby + Leases> Replica<S> {
         primary: Option<&Members>,
         stop: &CancellationToken,
     ) -> Result<(), CommitError> {
+        self.tend_strays(primary, stop).await?;
         let now = Instant::now();
         if self.checks.put_back.is_some_and(|due| due <= now) {
             self.checks.put_back = Some(now + PUT_BACK_EVERY);
@@ -221,6 +221,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 
     async fn finish_check(&mut self) -> Result<(), CommitError> {
+        self.tending.note_compared();
         let checks = &mut self.checks;
         let now = Instant::now();
         checks.found.finished = Some(now);
@@ -276,8 +277,8 @@ impl<S: Standby + Leases> Replica<S> {
         let names: Vec<_> = page.iter().map(|there| there.key.clone()).collect();
         let scope = &self.options.scope;
         let mut differing = differences(scope, self.pipeline.state(), &seen, page);
-        let later = differing.get(MENDED_MAX).map(|it| it.name.clone());
-        differing.truncate(MENDED_MAX);
+        let later = differing.get(KEYS_PER_REPAIR).map(|it| it.name.clone());
+        differing.truncate(KEYS_PER_REPAIR);
         self.checks.found.keys += match later {
             Some(later) => {
                 pages.seek(&later);
@@ -308,35 +309,15 @@ impl<S: Standby + Leases> Replica<S> {
                 .map(|it| it.name.escape_ascii().to_string()),
             "somebody else changed keys of the standby"
         );
-        let is_wanted =
-            |difference: &&Difference| !matches!(difference.found, KeyMismatch::Leased(_));
-        let expected = differences.iter().filter(is_wanted);
-        let expected = expected.filter_map(|difference| difference.expected.as_ref());
-        let keys: Vec<_> = expected.map(|(key, _)| key.clone()).collect();
-        let values = match primary {
-            Some(primary) if !keys.is_empty() => primary.values(&keys).await,
-            Some(_) | None => vec![None; keys.len()],
-        };
-        let mut values = values.into_iter();
-        let digest_key = self.pipeline.state().digest_key();
-        let mut writes = Vec::new();
-        for difference in differences {
-            let value = match (difference.expected, difference.found) {
-                (None, _) => {
-                    let key = KeyRange::single(&difference.name);
-                    writes.push(Write::Delete(key));
-                    continue;
-                }
-                // The lease may end before this is written, and the key with it.
-                (Some(_), KeyMismatch::Leased(value)) => Some(value),
-                (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
-                    let value = values.next().flatten();
-                    value.filter(|value| digest_key.digest(value) == meta.digest)
-                }
-            };
-            writes.extend(value.map(|value| Write::put(difference.name, value)));
-        }
         self.checks.found.differed += count;
+        if self.tracks_strays() {
+            let names: Vec<_> = differences.into_iter().map(|it| it.name).collect();
+            self.checks.found.left += Box::pin(self.repair_strays(&names, primary)).await?;
+            return Ok(());
+        }
+        let needed = differences.iter().filter_map(Difference::needs_value);
+        let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
+        let writes = corrections(differences, self.pipeline.state(), primary).await;
         match self.options.scope.prefixes().mode {
             Mode::ZooKeeper => self.checks.damaged.extend(keys),
             Mode::Exclusive | Mode::Shared => self.checks.found.left += count - writes.len(),

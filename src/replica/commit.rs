@@ -11,7 +11,9 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::Exit;
 use crate::ledger::checkpoint::Checkpoint;
 use crate::ledger::{Ledger, Record};
-use crate::pipeline::plan::{Batch, Nested, Update, Write, enough_txn_ops, list_max, nest};
+use crate::pipeline::plan::{
+    Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CommitError {
@@ -136,12 +138,18 @@ impl<S: Standby + Leases> Replica<S> {
         self.note_backlog(&mut checkpoint);
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
-        let writes: Vec<Write> = batch.writes().collect();
+        let mut writes: Vec<Write> = batch.writes().collect();
         checkpoint.aim_at(at + 1);
         if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, at + 1) {
             checkpoint.note_merged(before.revision, at + 1);
         }
         let ops = writes.len();
+        // Only the first link of a chain carries it, and no batch is split for its sake.
+        if let Some(verified) = self.tending.to_store().filter(|_| at == self.at)
+            && ops < capacity(list_max(self.txn_ops_max))
+        {
+            writes.push(verified.to_write(&self.options.stream));
+        }
         let Some(mut writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let enough = enough_txn_ops(ops);
             let why =
@@ -176,6 +184,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.checkpoint.landed_at(at);
         self.report_merged(&before);
         self.note_revision(at);
+        self.tending.note_stored();
     }
 }
 

@@ -19,6 +19,14 @@ pub struct Difference {
     pub found: KeyMismatch,
 }
 
+impl Difference {
+    /// The key on the primary and its metadata, if a repair needs its value from elsewhere.
+    pub(super) fn needs_value(&self) -> Option<&(Bytes, KeyMeta)> {
+        let has_value = matches!(self.found, KeyMismatch::Leased(_));
+        self.expected.as_ref().filter(|_| !has_value)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyMismatch {
     Nothing,

@@ -225,6 +225,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(due.held) => self.pipeline.write_all(),
             () = at(self.auth.recheck_at()) => {}
             () = at(self.checks.due().map(Instant::from_std)) => {}
+            () = self.tending.ready() => {}
             () = at(self.doubts.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
@@ -408,7 +409,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         Ok(())
     }
+}
 
+impl<S: Standby + Leases> Replica<S> {
     /// Carries a compaction of the primary over. One that fails is tried again with the next batch.
     pub(super) async fn compact(&mut self) {
         let to = self.checkpoint.compact_revision;
@@ -422,6 +425,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.compacted = to;
             return;
         };
+        if !Box::pin(self.may_compact(revision)).await {
+            return;
+        }
         match self.writer.standby().compact(revision).await {
             Ok(()) => {
                 self.compacted = to;

@@ -53,10 +53,12 @@ mod show;
 mod signal;
 pub mod standby;
 pub mod state_file;
+mod stray;
 mod ttls;
 mod view;
 mod writer;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,6 +96,9 @@ pub use record::{following, read_record};
 pub use recorded::{RecordedState, known, state_at};
 pub use rejoin::Rejoining;
 pub use signal::Signal;
+pub use stray::{
+    Reading, StrayView, Watermark, stray_file_in, temporary_stray_file, unverified_keys,
+};
 pub use view::{BatchView, ReplicaView, Shown};
 pub use writer::{StreamWriter, WriteError, Written};
 
@@ -110,6 +115,8 @@ pub struct ReplicaOptions {
     pub exact_replay_max: ReplayLimit,
     /// How often the standby's keys are compared with the ledger, if ever.
     pub check_every: Option<Duration>,
+    /// Where stray writes are saved before their repair. Without it they are not looked for.
+    pub stray_file: Option<PathBuf>,
     /// Whether a snapshot is waited for after `resync`. A promotion takes the standby
     /// as it is.
     pub obeys_resync: bool,
@@ -139,6 +146,7 @@ pub struct Replica<S> {
     auth: Reconciler,
     milestones: Milestones,
     checks: check::Checks,
+    tending: stray::Tending,
     doubts: ttls::Doubts,
     /// Leases that an older release may have left.
     former: Vec<LeaseId>,

@@ -11,6 +11,7 @@ use super::check::Checked;
 use super::install::Progress;
 use super::proof::RevisionHistory;
 use super::standby::shared::Neighbours;
+use super::stray::StrayView;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
@@ -43,6 +44,7 @@ pub struct Shown {
     pub trouble: watch::Sender<Option<String>>,
     /// Users and roles, as soon as the primary has any.
     pub auth: watch::Sender<Option<AuthView>>,
+    pub strays: watch::Sender<StrayView>,
     pub neighbours: Neighbours,
     pub metrics: Option<Metrics>,
 }
@@ -59,6 +61,12 @@ impl Shown {
         self.replay_deadline.send_replace(None);
         self.trouble.send_replace(None);
         self.auth.send_replace(None);
+        self.strays.send_modify(|view| {
+            *view = StrayView {
+                total: view.total,
+                ..StrayView::default()
+            };
+        });
         self.neighbours.counted.send_replace(None);
     }
 }

@@ -358,6 +358,11 @@ pub(super) const CHECKS: &[Family] = &[
         Path("/check/left"),
     ),
     metric(
+        "stray_writes_total",
+        "Puts and deletes that other clients made to replicated keys in the standby.",
+        Path("/stray_writes/total"),
+    ),
+    metric(
         "certificate_expiry_timestamp_seconds",
         "When the first certificate of a link expires.",
         Series(&["link"], |page| {

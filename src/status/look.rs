@@ -110,6 +110,7 @@ impl Page {
             disagreements: apply.disagreements.iter().map(|index| index.0).collect(),
             check: CheckPage::of(apply.checked, now),
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
+            stray_writes: board.replica.strays.borrow().clone(),
             primary_state: StatePage {
                 keys: apply.keys,
                 leases: apply.leases,

@@ -88,6 +88,9 @@ pub struct Page {
     /// How often there is to be one; none for never.
     #[serde(default)]
     pub check_every_seconds: Option<f64>,
+    /// Writes of other clients to the replicated keys in the standby.
+    #[serde(default)]
+    pub stray_writes: crate::replica::StrayView,
     /// Live keys and leases of the primary.
     pub primary_state: StatePage,
     /// Older names for figures of leases that stand elsewhere, too.

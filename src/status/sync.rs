@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::page::{LagPage, Page};
 use super::snapshot::SnapshotPage;
 use crate::etcd::plural::counted;
-use crate::replica::Proof;
+use crate::replica::{Proof, StrayView};
 
 /// A leader that was not heard for so long is lost: it sends a heartbeat every 100 ms by default.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
@@ -147,6 +147,9 @@ impl Page {
     }
 
     pub(super) fn why_not_whole(&self) -> Option<String> {
+        if let Some(why) = why_stray(&self.stray_writes) {
+            return Some(why);
+        }
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
             format!(
@@ -226,6 +229,23 @@ impl Page {
             ),
         })
     }
+}
+
+fn why_stray(strays: &StrayView) -> Option<String> {
+    let keys = counted(strays.unrepaired_keys, "key");
+    let what = match &strays.save_error {
+        Some(error) => format!(
+            "{keys} not repaired, because the writes cannot be saved to {error}; move that file \
+             away or make it writable"
+        ),
+        None if strays.unrepaired_keys > 0 => format!(
+            "{keys} not repaired yet; a value that the standby's history lacks needs \
+             --primary-endpoints"
+        ),
+        None if strays.is_comparing => "comparing all keys to find them".to_owned(),
+        None => return None,
+    };
+    Some(format!("stray writes in the standby: {what}"))
 }
 
 /// Why the leader's word does not say that the standby follows.

@@ -5,6 +5,7 @@ use itertools::Itertools as _;
 
 use super::clusters::Clusters;
 use super::known::Assessment;
+use super::strays;
 use crate::client::Failure;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope::Scope;
@@ -36,6 +37,10 @@ pub async fn caveats(
     let mut statuses = known.primary.statuses();
     let is_restored = statuses.any(|status| status.is_of_other_history(&known.checkpoint));
     let mut caveats = vec![("primary", is_restored.then(|| RESTORED.to_owned()))];
+    // A switchover has waited for their repair, unless it found the primary frozen.
+    if !is_planned || known.checkpoint.frozen.is_some() {
+        caveats.push(("keys", Box::pin(strays::caveat(clusters)).await?));
+    }
     if scope.is_shared() || known.checkpoint.is_watched() {
         let (mut standby, _) = clusters.standby().await?;
         let users = if scope.is_shared() {

@@ -29,6 +29,7 @@ mod report;
 pub mod seed;
 pub mod steps;
 mod still;
+mod strays;
 mod stream;
 mod survey;
 mod switch;

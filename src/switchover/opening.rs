@@ -3,6 +3,7 @@
 
 use super::advice::Advice;
 use super::steps::Steps;
+use super::strays;
 use crate::client::aloud;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
@@ -53,7 +54,7 @@ pub async fn open<S: Standby + Auth + Leases>(
         steps.done(format!("removed the stream's user; ours is {user:?} now"));
     }
     let mut leases = Attached::default();
-    let seen = primary.seen;
+    let (seen, mut before_opening) = (primary.seen, None);
     let checkpoint = &promoting.record().checkpoint;
     // Clients have seen no revision that the standby does not have.
     let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
@@ -90,11 +91,17 @@ pub async fn open<S: Standby + Auth + Leases>(
         let gone = aloud("renewing leases", promoting.renew_leases()).await?;
         steps.done(format!("renewed leases, {gone} ran out"));
         aloud("asking whether the primary rests", resting).await?;
+        before_opening = promoting.stray_reading().await?;
         promoting.open().await?;
     }
     steps.done("open for clients".to_owned());
     if let Some(done) = aloud("raising the raft index", after).await {
         steps.done(done);
+    }
+    if let Some(until) = before_opening
+        && let Some(late) = strays::late_step(promoting, &until).await
+    {
+        steps.done(late);
     }
     let clients = advice(promoting.record(), is_whole);
     Ok(Opened {

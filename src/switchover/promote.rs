@@ -13,7 +13,7 @@ use super::liveness::check_primary_is_lost;
 use super::report::PromotionReport;
 use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
-use super::{opening, still, watched};
+use super::{opening, still, strays, watched};
 use crate::client::aloud;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
@@ -108,6 +108,14 @@ pub(super) async fn promote_alone(
             steps.done(Box::pin(freeze_primary(clusters, known)).await);
         }
     }
+    Box::pin(strays::repair(
+        clusters,
+        known,
+        &mut promoting,
+        None,
+        &mut steps,
+    ))
+    .await?;
     let is_asked = !clusters.force && !promoting.record().is_open();
     let resting = must_rest(clusters, is_asked);
     let report = Box::pin(finish(clusters, &mut promoting, known, resting, steps)).await?;

@@ -12,14 +12,14 @@ use super::known::{Assessment, OTHER_HISTORY};
 use super::promote::raise_index;
 use super::steps::Steps;
 use super::stream::Goal;
-use super::{still, stream, watched};
+use super::{still, strays, stream, watched};
 use crate::client::{Cluster, aloud};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::{freeze, question, reserved};
 use crate::replica::standby::{Etcd, Standby as _};
-use crate::replica::{Kept, leases_of, shortfall};
+use crate::replica::{Kept, Watermark, leases_of, shortfall};
 
 /// How far a standby may lag when the primary is frozen, and how long it has to get there.
 const CLOSE: Duration = Duration::from_secs(2);
@@ -82,7 +82,9 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
     {
         return Err(Fatal::new(Exit::Failed, why));
     }
-    wait_for_standby(clusters, &primary, Course::Exact).await
+    let course = wait_for_standby(clusters, &primary, Course::Exact).await?;
+    Box::pin(strays::wait_for_repair(clusters)).await?;
+    Ok(course)
 }
 
 /// Waits until the standby receives the primary's writes within a moment: the primary is not frozen
@@ -218,24 +220,31 @@ pub async fn clients(
 }
 
 /// Does the slow work that disturbs no client, and ends with a standby that follows closely.
+/// Returns how far the standby is known to have no stray writes.
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,
     mut course: Course,
     kept: &Kept,
     steps: &mut Steps<'_>,
-) -> Result<(), Fatal> {
+) -> Result<Option<Watermark>, Fatal> {
     bring_close(clusters, primary, &mut course).await?;
+    let mut verified = None;
     for _ in 0..PREPARED_MAX {
         let began_at = primary.index().await?;
         Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
+        // A merging instance leaves the repair to us, after the fence.
+        if course == Course::Exact {
+            let waiting = Box::pin(strays::wait_for_repair(clusters));
+            verified = aloud("checking for stray writes", waiting).await?;
+        }
         bring_close(clusters, primary, &mut course).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
             break;
         }
     }
-    Ok(())
+    Ok(verified)
 }
 
 async fn prepare_at(

@@ -126,6 +126,7 @@ pub(super) fn options(
         revisions: Revisions::Same,
         exact_replay_max: replica::FILES_REPLAY_LIMIT,
         check_every: None,
+        stray_file: None,
         obeys_resync: false,
         user: standby.user.clone(),
         access: standby.access,

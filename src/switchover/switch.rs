@@ -17,6 +17,7 @@ use super::promote::{finish, promote_alone, raise_index, take, told};
 use super::ready::{Course, INDEX_RAISED_MAX, prepare};
 use super::report::PromotionReport;
 use super::steps::{Done, Steps};
+use super::strays;
 use super::thaw::{begin_thaw, wait_for_thaw};
 use super::watched::LastPoll;
 use crate::client::Cluster;
@@ -25,7 +26,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::freeze;
 use crate::replica::standby::{Etcd, Failure, Leases as _};
-use crate::replica::{Kept, Replica};
+use crate::replica::{Kept, Replica, Watermark};
 
 /// How long the primary stays frozen for a standby that does not have its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
@@ -100,11 +101,13 @@ async fn switch_alone(
     let last_poll = Box::pin(LastPoll::prepare(clusters, &mut standby)).await?;
     let kept = Kept::default();
     let _renewing = keep_leases(clusters, &kept);
-    if before.is_empty() {
-        Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?;
-    }
+    let verified = match before.is_empty() {
+        true => Box::pin(prepare(clusters, &primary, course, &kept, &mut steps)).await?,
+        false => None,
+    };
     let began = Instant::now();
-    let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, (kept, steps));
+    let prepared = (kept, verified, steps);
+    let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, prepared);
     let mut report = Box::pin(opening).await?;
     let seconds = began.elapsed().as_secs_f64();
     report.seconds_without_writes = before.is_empty().then_some(seconds);
@@ -118,7 +121,7 @@ async fn freeze_and_open(
     before: &[MemberId],
     known: &Assessment,
     last_poll: Option<LastPoll>,
-    (kept, mut steps): (Kept, Steps<'_>),
+    (kept, verified, mut steps): (Kept, Option<Watermark>, Steps<'_>),
 ) -> Result<PromotionReport, Fatal> {
     let own = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let members = [before, &[own]].concat();
@@ -147,6 +150,12 @@ async fn freeze_and_open(
         abandoned.map_err(stays_frozen)?;
         let message = "somebody let the primary take writes again: the standby was left as it was";
         let error = Fatal::new(Exit::Failed, message);
+        return Err(Box::pin(thawed(clusters, own, &error)).await);
+    }
+    let repairing = strays::repair(clusters, known, &mut promoting, verified, &mut steps);
+    if let Err(error) = Box::pin(repairing).await {
+        let abandoned = promoting.abandon(clusters.user()).await;
+        abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, format!("{error}; {why}"))))?;
         return Err(Box::pin(thawed(clusters, own, &error)).await);
     }
     let resting = std::future::ready(Ok(()));

@@ -80,13 +80,10 @@ impl Reader {
     }
 }
 
-/// Earlier releases answer a progress request ahead of their events.
 async fn orders_progress(primary: &WatchedPrimary) -> bool {
     let status = primary.status().await.ok().flatten();
     let release = status.and_then(|status| Version::parse(status.version()));
-    release.is_some_and(|release| {
-        release >= Version::new(3, 5, 8) || (release.line() == (3, 4) && release.patch >= 25)
-    })
+    release.is_some_and(Version::orders_progress)
 }
 
 struct Task {

@@ -130,6 +130,8 @@ const PURE: &[&str] = &[
     "replica/standby/ordered/validation",
     "replica/standby/request",
     "replica/standby/shared/rule",
+    "replica/stray/suspects",
+    "replica/stray/watermark",
     "snapshot/bbolt/",
     "snapshot/compose",
     "snapshot/contents",

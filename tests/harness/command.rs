@@ -99,8 +99,23 @@ pub async fn halfway(
     args: &[&str],
     step: &str,
 ) -> Result<Halfway> {
+    halfway_with(subcommand, standby, args, &[], step).await
+}
+
+/// The same with these environment variables.
+///
+/// # Errors
+/// If it ends before, with what it said.
+pub async fn halfway_with(
+    subcommand: &str,
+    standby: &Cluster,
+    args: &[&str],
+    envs: &[(&str, &std::ffi::OsStr)],
+    step: &str,
+) -> Result<Halfway> {
     let (heard, said) = narrow_pipe()?;
     let mut program = program(subcommand, standby, args)?;
+    program.envs(envs.iter().copied());
     let running = program.stdout(Stdio::null()).stderr(said).spawn()?;
     drop(program);
     let mut halfway = Halfway {

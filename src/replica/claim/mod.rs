@@ -21,6 +21,7 @@ use super::check::Checks;
 use super::deletion::Deleting;
 use super::padding::Padding;
 use super::standby::{Guard, Leases, Standby};
+use super::stray::{self, Tending};
 use super::ttls::Doubts;
 use super::writer::StreamWriter;
 use super::{Reconciler, Replica, ReplicaOptions, Revisions, Shown, pipeline};
@@ -29,8 +30,8 @@ use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::exit::Fatal;
 use crate::ledger;
 use crate::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use crate::pipeline::plan::Milestones;
 use crate::pipeline::plan::auth::Given;
+use crate::pipeline::plan::{Milestones, Nested};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Rules;
 
@@ -151,12 +152,16 @@ impl<S: Standby + Leases> Claimable<S> {
         stop: &CancellationToken,
     ) -> Result<Option<Replica<S>>, Fatal> {
         let Self {
-            standby,
+            mut standby,
             options,
             contact,
             mut checkpoint,
             held,
         } = self;
+        let reading = Box::pin(stray::baseline(&mut standby, &options));
+        let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
+            return Ok(None);
+        };
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         let key = reserved::checkpoint_key(&options.stream);
@@ -170,7 +175,8 @@ impl<S: Standby + Leases> Claimable<S> {
         let is_first = contact.guard == Guard::NothingThere;
         let record = first_record(&contact, &checkpoint);
         if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
-            let writing = writer.write(Vec::new(), record.encode());
+            let watermark = verified.map(|it| Nested::Op(it.to_write(&options.stream)));
+            let writing = writer.write(watermark.into_iter().collect(), record.encode());
             let Some(written) = stop.run_until_cancelled(writing).await else {
                 return Ok(None);
             };
@@ -186,6 +192,7 @@ impl<S: Standby + Leases> Claimable<S> {
         let (view, trouble) = (shown.auth.clone(), shown.trouble.clone());
         let auth = Reconciler::new(&options.user, options.access, given, view, trouble);
         let mut replica = Replica {
+            tending: Tending::new(writer.standby().client(), &options, verified, &shown),
             writer,
             milestones: Milestones::new(checkpoint.revision, at),
             compacted: Revision(checkpoint.compact_revision.0),

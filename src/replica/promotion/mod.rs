@@ -10,6 +10,7 @@
 
 mod leases;
 mod merged;
+mod strays;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +52,8 @@ pub struct Promoting<S> {
     kept: Kept,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
+    /// Stray writes up to here are repaired or reported.
+    verified: Option<super::Watermark>,
     /// Why a write waits, if one does.
     trouble: watch::Receiver<Option<String>>,
 }
@@ -102,6 +105,7 @@ impl<S: Standby> Replica<S> {
             txn_ops_max: self.txn_ops_max,
             kept: Kept::default(),
             fences_primary: false,
+            verified: None,
             trouble: self.shown.trouble.subscribe(),
         };
         promoting.note(PromotionStep::Fenced, Vec::new()).await?;
@@ -136,6 +140,7 @@ impl<S: Standby> Promoting<S> {
             txn_ops_max,
             kept: Kept::default(),
             fences_primary: false,
+            verified: None,
             trouble: receiver,
         };
         let step = promoting.record.step;

@@ -21,6 +21,7 @@ pub use leases::Leases;
 pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
 pub use pages::{Pages, read_all_revisions};
 
+use crate::client::Cluster;
 pub use crate::client::{About, Failure, Granted, Stored};
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
@@ -96,6 +97,11 @@ pub struct KeyValue {
 pub trait Standby: Send {
     /// Says which keys are the stream's, and whether it shares them. Until then all are its own.
     fn set_scope(&mut self, _stream: &str, _scope: &Scope) {}
+
+    /// The client of a real cluster, for reads of its history. A fake has none.
+    fn client(&self) -> Option<&Cluster> {
+        None
+    }
 
     /// The longest chain that is worth building now; 1 if transactions go one at a time anyway.
     fn chain_len_max(&self) -> usize {

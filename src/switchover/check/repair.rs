@@ -19,7 +19,7 @@ use crate::pipeline::resolve::Rules;
 use crate::replica::lock::{self, Lock, Shortcut, lease_of};
 use crate::replica::standby::shared::Copies;
 use crate::replica::standby::{Etcd, Leases, Standby};
-use crate::replica::{Claimable, Shown};
+use crate::replica::{Claimable, Shown, temporary_stray_file};
 use crate::switchover::stream;
 
 /// How long a running process may take, beside the time for reading everything.
@@ -100,7 +100,9 @@ impl CheckOptions {
     async fn write_as(&self, holder: Holder, stop: &CancellationToken) -> Result<(), Fatal> {
         let mut standby = etcd(&self.standby).await?;
         let (checkpoint, _) = stream::checkpoint(&mut standby, &self.stream).await?;
-        let options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let mut options = stream::options(&self.standby, &self.stream, &checkpoint)?;
+        let file = temporary_stray_file();
+        options.stray_file = Some(file.clone());
         let shown = Shown::default();
         if options.scope.is_shared() {
             let survey = Copies::of(&self.stream)
@@ -111,6 +113,7 @@ impl CheckOptions {
                 .deleted
                 .send_modify(|keys| keys.extend(survey.vacated));
         }
+        let strays = shown.strays.subscribe();
         let primary = (checkpoint.primary, Rules::newest());
         let stopped = || Fatal::new(Exit::Failed, "stopped");
         let found = Claimable::search(standby, options, primary, stop, |_| {});
@@ -125,6 +128,16 @@ impl CheckOptions {
         let primary = Members::new(self.primary.endpoints.clone(), &self.primary.session);
         let mended = Box::pin(replica.mend_all(&primary)).await;
         mended.map_err(|error| Fatal::new(error.exit(), error))?;
+        let strays = strays.borrow().clone();
+        if let Some(error) = strays.save_error {
+            let message = format!(
+                "stray writes cannot be saved, so they are not repaired: {error}; see TMPDIR"
+            );
+            return Err(Fatal::new(Exit::Failed, message));
+        }
+        if strays.total > 0 {
+            tracing::warn!(file = %file.display(), "saved the stray writes before their repair");
+        }
         Ok(())
     }
 }

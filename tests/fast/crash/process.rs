@@ -79,6 +79,7 @@ fn options(revisions: Revisions) -> ReplicaOptions {
         revisions,
         exact_replay_max: FILES_REPLAY_LIMIT,
         check_every: None,
+        stray_file: None,
         obeys_resync: true,
         user: OURS.to_owned(),
         access: Access::Password,

@@ -30,6 +30,7 @@ mod runbooks;
 mod scope;
 mod secured;
 mod seed;
+mod stray_writes;
 mod switch;
 mod unknown_patch;
 mod upgrade;

@@ -149,6 +149,10 @@ impl Standby for Etcd {
         *self.scope = scope.clone();
     }
 
+    fn client(&self) -> Option<&Cluster> {
+        Some(&self.cluster)
+    }
+
     async fn reclaim(&mut self) -> Result<Vec<Bytes>, Failure> {
         let Some(copies) = &self.copies else {
             return Ok(Vec::new());

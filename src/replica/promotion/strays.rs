@@ -1,0 +1,179 @@
+//! Stray writes in a standby that is fenced and not open yet. IO.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::Promoting;
+use crate::client::Members;
+use crate::etcd::ids::LeaseId;
+use crate::ledger::checkpoint::PromotionStep;
+use crate::pipeline::plan::Write;
+use crate::pipeline::scope::Prefixes;
+use crate::replica::compare::{Difference, KeyMismatch};
+use crate::replica::standby::{Failure, Standby};
+use crate::replica::stray::{History, KEYS_PER_REPAIR, Reading, StrayView, Strays};
+use crate::replica::{Watermark, WriteError};
+
+/// What a promotion did about stray writes.
+#[derive(Debug, Default)]
+pub struct StrayReport {
+    /// Keys that other clients wrote, and that now have the primary's state.
+    pub repaired: BTreeSet<Bytes>,
+    /// Keys that may still differ from the primary's.
+    pub left: BTreeSet<Bytes>,
+    /// Why the writes were not saved, and so not repaired.
+    pub save_error: Option<String>,
+}
+
+impl<S: Standby> Promoting<S> {
+    /// Saves stray writes to `file` and repairs them. `since`: a watermark that the caller has
+    /// verified itself. Costs one read if no other client has made a revision.
+    ///
+    /// Keys can be compared with the ledger only before they are attached to leases, and only if no
+    /// snapshot is half installed. Otherwise they are left to [`Self::late_strays`].
+    pub async fn repair_strays(
+        &mut self,
+        since: Option<Watermark>,
+        primary: Option<&Members>,
+        file: &Path,
+    ) -> Result<StrayReport, WriteError> {
+        if self.record.step != PromotionStep::Fenced || !self.record.checkpoint.is_whole() {
+            return Ok(StrayReport::default());
+        }
+        let Some(reading) = self.stray_reading().await? else {
+            return Ok(StrayReport::default());
+        };
+        let since = since.unwrap_or(reading.verified());
+        let view = watch::Sender::<StrayView>::default();
+        let mut strays = Strays::new(Some(file.to_owned()), view.clone());
+        let keys = Box::pin(self.find_strays(&mut strays, since, &reading)).await?;
+        let mut report = StrayReport::default();
+        for some in Vec::from_iter(keys).chunks(KEYS_PER_REPAIR) {
+            let planning = self.persist(async |this| {
+                let standby = this.writer.standby().client();
+                match History::of(standby, &this.stream, &this.scope) {
+                    Some(it) => strays.plan_repair(it, &this.state, primary, some).await,
+                    None => Ok(Vec::new()),
+                }
+            });
+            let writes = Box::pin(planning).await?;
+            let written: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
+            self.write_repairs(writes).await?;
+            strays.note_repaired(&written);
+            for key in some.iter().cloned() {
+                match strays.is_blocked() || strays.is_suspect(&key) {
+                    true => report.left.insert(key),
+                    false => report.repaired.insert(key),
+                };
+            }
+        }
+        report.save_error = view.borrow().save_error.clone();
+        // For a later run, if this one is interrupted after it has compacted the history.
+        if report.left.is_empty() && !reading.now.is_clean_since(reading.verified()) {
+            let verified = vec![reading.now.to_write(&self.stream)];
+            self.note(self.record.step, verified).await?;
+        }
+        self.verified = Some(reading.now);
+        Ok(report)
+    }
+
+    /// The keys to verify. Their writes are in `strays` as far as the history has them.
+    async fn find_strays(
+        &mut self,
+        strays: &mut Strays,
+        since: Watermark,
+        reading: &Reading,
+    ) -> Result<BTreeSet<Bytes>, WriteError> {
+        self.persist(async |this| {
+            let standby = this.writer.standby().client();
+            let Some(history) = History::of(standby, &this.stream, &this.scope) else {
+                return Ok(BTreeSet::new());
+            };
+            let mut found = history.writes_or_unknown(since, reading).await;
+            let mut keys = BTreeSet::new();
+            if found.is_partial {
+                let note = |difference: Difference| drop(keys.insert(difference.name));
+                Box::pin(history.compare(&this.state, 0, note)).await?;
+            }
+            found
+                .writes
+                .retain(|it| it.matters(&this.scope, &this.state));
+            strays.add_history(found.writes, reading.now.revision).await;
+            keys.extend(strays.keys().cloned());
+            Ok(keys)
+        })
+        .await
+    }
+
+    async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
+        let mut parts = vec![writes];
+        while let Some(mut part) = parts.pop() {
+            // Clients of an aligned standby must see neither the stray writes nor their repair.
+            let next = self.writer.written_at().unwrap_or_default() + 1;
+            let checkpoint = &mut self.record.checkpoint;
+            checkpoint.note_merged(checkpoint.revision, next);
+            match self.note(self.record.step, part.clone()).await {
+                Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
+                    if part.len() > 1 =>
+                {
+                    let second = part.split_off(part.len() / 2);
+                    parts.extend([second, part]);
+                }
+                written => written?,
+            }
+        }
+        Ok(())
+    }
+
+    /// None for a shared scope.
+    pub async fn stray_reading(&mut self) -> Result<Option<Reading>, WriteError> {
+        self.persist(async |this| {
+            let standby = this.writer.standby().client();
+            match History::of(standby, &this.stream, &this.scope) {
+                Some(history) => history.reading().await.map(Some),
+                None => Ok(None),
+            }
+        })
+        .await
+    }
+
+    /// The keys that other clients wrote after [`Self::repair_strays`] and up to a reading. None if
+    /// they made revisions and the keys are unknown.
+    pub async fn late_strays(
+        &mut self,
+        until: &Reading,
+    ) -> Result<Option<BTreeSet<Bytes>>, Failure> {
+        let (scope, state) = (&self.scope, &self.state);
+        let mut keys = BTreeSet::new();
+        let Some(history) = History::of(self.writer.standby().client(), &self.stream, scope) else {
+            return Ok(Some(keys));
+        };
+        // A key may expire with its lease during a promotion, which reports that by itself.
+        let is_leased = |key: &Bytes| {
+            let meta = scope.to_primary(key).and_then(|key| state.key(&key));
+            meta.is_some_and(|meta| meta.lease != LeaseId(0))
+        };
+        let since = self.verified.unwrap_or(until.verified());
+        let mut found = history.writes_or_unknown(since, until).await;
+        found
+            .writes
+            .retain(|it| it.value.is_some() || !is_leased(&it.key));
+        keys.extend(found.writes.into_iter().map(|write| write.key));
+        if found.is_partial {
+            // Beside a part of the keys other writers are normal, and not worth reading all keys.
+            if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_whole() {
+                return Ok(Some(keys).filter(|keys| !keys.is_empty()));
+            }
+            let note = |difference: Difference| {
+                if difference.found == KeyMismatch::OtherValue || !is_leased(&difference.name) {
+                    keys.insert(difference.name);
+                }
+            };
+            Box::pin(history.compare(state, until.now.revision, note)).await?;
+        }
+        Ok(Some(keys))
+    }
+}

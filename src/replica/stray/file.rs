@@ -1,0 +1,105 @@
+//! The file that stray writes are saved to before they are repaired: one JSON object per line. IO.
+
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use serde_json::json;
+
+use super::suspects::StrayWrite;
+use crate::etcd::base64;
+
+/// Nothing is added to a file of this size. It is never rotated: it may have the only copies.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+const MODE: u32 = 0o600;
+
+/// The file of an instance with this data directory.
+#[must_use]
+pub fn stray_file_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("stray-writes.jsonl")
+}
+
+/// A file for a command, which has no data directory. It is created only if it is needed.
+#[must_use]
+pub fn temporary_stray_file() -> PathBuf {
+    let name = format!("etcd-syncer-stray-writes-{:016x}.jsonl", fastrand::u64(..));
+    std::env::temp_dir().join(name)
+}
+
+/// Appends all writes durably, or none.
+pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options.append(true).create(true).mode(MODE).open(path)?;
+    let before = file.metadata()?;
+    if before.len() >= FILE_BYTES_MAX {
+        let full = format!("it has reached {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::other(full));
+    }
+    if before.permissions().mode() & 0o777 != MODE {
+        file.set_permissions(Permissions::from_mode(MODE))?;
+    }
+    let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let lines: String = writes.iter().map(|write| line(write, &time)).collect();
+    let written = file.write_all(lines.as_bytes());
+    if let Err(error) = written.and_then(|()| file.sync_all()) {
+        // Half a line would corrupt the next one.
+        file.set_len(before.len())?;
+        return Err(error);
+    }
+    match path.parent().filter(|parent| *parent != Path::new("")) {
+        Some(directory) if before.len() == 0 => File::open(directory)?.sync_all(),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn line(write: &StrayWrite, time: &str) -> String {
+    let record = json!({
+        "time": time,
+        "revision": (write.revision > 0).then_some(write.revision),
+        "operation": write.operation(),
+        "key": write.key.escape_ascii().to_string(),
+        "key_base64": base64::encode(&write.key),
+        "value_base64": write.value.as_deref().map(base64::encode),
+        "lease": (write.lease.0 != 0).then(|| format!("{:x}", write.lease.0)),
+    });
+    format!("{record}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn writes_are_appended_to_a_private_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = stray_file_in(directory.path());
+        append(&path, &[StrayWrite::example("a\n", 5, Some("one"))]).unwrap();
+        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        append(&path, &[StrayWrite::example("b", 0, None)]).unwrap();
+
+        let text = std::fs::read_to_string(&path).unwrap();
+        let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
+        let lines: Vec<Value> = lines.collect();
+        let fields = ["operation", "key", "key_base64", "value_base64", "revision"];
+        let shown = |line: &Value| json!(fields.map(|field| &line[field]));
+        assert_eq!(shown(&lines[0]), json!(["put", "a\\n", "YQo=", "b25l", 5]));
+        assert_eq!(shown(&lines[1]), json!(["delete", "b", "Yg==", null, null]));
+        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_full_file_is_left_as_it_is() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = stray_file_in(directory.path());
+        let file = File::create(&path).unwrap();
+        file.set_len(FILE_BYTES_MAX).unwrap();
+        let error = append(&path, &[StrayWrite::example("a", 5, None)]).unwrap_err();
+        assert_eq!(error.to_string(), "it has reached 64 MiB");
+        assert_eq!(file.metadata().unwrap().len(), FILE_BYTES_MAX);
+    }
+}

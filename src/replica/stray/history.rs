@@ -1,0 +1,346 @@
+//! Reads from the standby what other clients did to the stream's keys. IO.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, timeout};
+
+use super::suspects::StrayWrite;
+use super::watermark::{OwnRevisions, Reading, Watermark};
+use crate::client::{Cluster, Failure, Watch, Watched, record};
+use crate::etcd::ids::{LeaseId, Revision};
+use crate::etcd::pager::{PageSize, PageSummary, Pager};
+use crate::etcd::pb::storagepb;
+use crate::etcd::range::KeyRange;
+use crate::etcd::version::Version;
+use crate::exit::Fatal;
+use crate::ledger::checkpoint::Checkpoint;
+use crate::pipeline::reserved;
+use crate::pipeline::resolve::PrimaryState;
+use crate::pipeline::scope::Scope;
+use crate::replica::compare::{Difference, differences};
+use crate::replica::standby::{Etcd, KeyValue};
+use crate::replica::{Wanted, known};
+
+/// No longer history is read: etcd loads all of it into memory, again for each 1,000 revisions that
+/// it sends.
+const REVISIONS_MAX: i64 = 50_000;
+/// The stray writes that one read collects, and the overhead that is counted for each.
+const FOUND_BYTES_MAX: usize = 16 << 20;
+const WRITE_BYTES: usize = 128;
+const READ_WITHIN: Duration = Duration::from_secs(15);
+const ASK_PROGRESS_EVERY: Duration = Duration::from_millis(10);
+/// Older versions report progress ahead of the events, which they send every 100 ms. There a watch
+/// counts as caught up after this long without one.
+const QUIET: Duration = Duration::from_millis(500);
+
+/// The stray writes of a range of revisions, oldest first.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Found {
+    pub(in crate::replica) writes: Vec<StrayWrite>,
+    /// There may be more, which only a comparison of all keys can find.
+    pub(in crate::replica) is_partial: bool,
+}
+
+impl Found {
+    pub(super) fn unknown() -> Self {
+        Self {
+            writes: Vec::new(),
+            is_partial: true,
+        }
+    }
+}
+
+/// Why a read of the history ended early.
+enum Interrupted {
+    Compacted(i64),
+    Failed(Failure),
+}
+
+impl From<Failure> for Interrupted {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// A standby as seen by a stream whose keys are its own.
+#[derive(Clone, Copy)]
+pub(in crate::replica) struct History<'a> {
+    pub(super) cluster: &'a Cluster,
+    stream: &'a str,
+    pub(super) scope: &'a Scope,
+}
+
+impl<'a> History<'a> {
+    /// None for a shared scope, where other writers are expected.
+    pub(in crate::replica) fn of(
+        cluster: Option<&'a Cluster>,
+        stream: &'a str,
+        scope: &'a Scope,
+    ) -> Option<Self> {
+        let cluster = cluster.filter(|_| !scope.is_shared())?;
+        Some(Self {
+            cluster,
+            stream,
+            scope,
+        })
+    }
+
+    /// One linearizable read, which adds nothing to the standby's raft log.
+    pub(in crate::replica) async fn reading(self) -> Result<Reading, Failure> {
+        let keys = [
+            reserved::checkpoint_key(self.stream),
+            reserved::padding_key(self.stream),
+            reserved::verified_key(self.stream),
+        ];
+        let gets = keys.each_ref().map(|key| TxnOp::get(key.as_ref(), None));
+        let response = self.cluster.txn(&Txn::new().and_then(gets)).await?;
+        let no_header = || Failure::Unknown("a response without a header".to_owned());
+        let revision = response.header().ok_or_else(no_header)?.revision();
+        let mut found = response.op_responses().into_iter().map(|op| match op {
+            TxnOpResponse::Get(mut get) => get.take_kvs().pop(),
+            TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
+        });
+        let [checkpoint, padding, verified] = keys.map(|_| found.next().flatten());
+        let versions = checkpoint.iter().chain(&padding).map(|kv| kv.version());
+        let own = versions.sum();
+        Ok(Reading {
+            now: Watermark { revision, own },
+            checkpoint_at: checkpoint.map_or(0, |kv| kv.mod_revision()),
+            stored: verified.and_then(|kv| Watermark::decode(kv.value())),
+        })
+    }
+
+    /// The stray writes between a watermark and a reading. Costs nothing if there is no foreign
+    /// revision.
+    pub(super) async fn writes(self, since: Watermark, until: &Reading) -> Result<Found, Failure> {
+        if until.now.is_clean_since(since) {
+            return Ok(Found::default());
+        }
+        let reading = async {
+            let mut after = since.revision.max(until.now.revision - REVISIONS_MAX);
+            // A compaction drops the deletes of its own revision, so the watch starts one earlier.
+            let mut from = after.max(1);
+            while after < until.now.revision {
+                match Box::pin(self.watch(from, after, until)).await {
+                    Ok(mut found) => {
+                        found.is_partial |= after > since.revision;
+                        return Ok(found);
+                    }
+                    Err(Interrupted::Failed(failure)) => return Err(failure),
+                    // What is left of the history is still worth saving.
+                    Err(Interrupted::Compacted(at)) => (from, after) = (at, at.max(after + 1)),
+                }
+            }
+            Ok(Found::unknown())
+        };
+        let late = || Failure::Unknown(format!("no end of the history within {READ_WITHIN:?}"));
+        let found = timeout(READ_WITHIN, reading).await;
+        found.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// The same for a command, which compares all keys instead of trying again.
+    pub(in crate::replica) async fn writes_or_unknown(
+        self,
+        since: Watermark,
+        until: &Reading,
+    ) -> Found {
+        let found = Box::pin(self.writes(since, until)).await;
+        found.unwrap_or_else(|failure| {
+            tracing::warn!(%failure, "cannot read the standby's history");
+            Found::unknown()
+        })
+    }
+
+    /// Watches from revision `from`, and collects the stray writes later than `after`.
+    async fn watch(self, from: i64, after: i64, until: &Reading) -> Result<Found, Interrupted> {
+        // All watches are opened first, so that etcd serves them in one pass over its history.
+        let checkpoint = KeyRange::single(&reserved::checkpoint_key(self.stream));
+        let ranges = self.scope.standby_ranges().iter().chain([&checkpoint]);
+        let opening = ranges.map(|range| self.cluster.watch(range, Some(Revision(from))));
+        let mut watches = try_join_all(opening).await?;
+        let (opened, is_ordered) = (Instant::now(), self.orders_progress().await);
+        let own = match watches.pop() {
+            Some((watch, _)) if until.checkpoint_at >= from => {
+                own_revisions(watch, until.checkpoint_at).await?
+            }
+            Some(_) | None => OwnRevisions::default(),
+        };
+        let (mut found, mut bytes) = (Found::default(), 0);
+        let revisions = after + 1..=until.now.revision;
+        for (watch, _) in watches {
+            let collect = |write: StrayWrite| {
+                if revisions.contains(&write.revision) && !own.made(&write) {
+                    bytes += WRITE_BYTES + write.key.len();
+                    bytes += write.value.as_ref().map_or(0, Bytes::len);
+                    found.is_partial |= bytes > FOUND_BYTES_MAX;
+                    if !found.is_partial {
+                        found.writes.push(write);
+                    }
+                }
+            };
+            let quiet_since = (!is_ordered).then_some(opened);
+            read_up_to(watch, until.now.revision, quiet_since, collect).await?;
+        }
+        found.writes.sort_by_key(|write| write.revision);
+        Ok(found)
+    }
+
+    async fn orders_progress(self) -> bool {
+        let asking = self
+            .cluster
+            .call(|mut to| async move { to.client.status().await });
+        match asking.await {
+            Ok(status) => Version::parse(status.version()).is_some_and(Version::orders_progress),
+            Err(failure) => {
+                tracing::debug!(%failure, "the standby's version is unknown, assuming an old one");
+                false
+            }
+        }
+    }
+
+    /// The current state of each key.
+    pub(super) async fn current(self, keys: &[Bytes]) -> Result<Vec<StrayWrite>, Failure> {
+        try_join_all(keys.iter().map(|key| self.read_at(key, 0))).await
+    }
+
+    /// The state of a key at a revision; 0 is the latest.
+    pub(super) async fn read_at(self, key: &Bytes, revision: i64) -> Result<StrayWrite, Failure> {
+        let options = GetOptions::new().with_revision(revision);
+        let mut response = self.cluster.get_large(key, options).await?;
+        let missing = || storagepb::KeyValue {
+            key: key.clone(),
+            ..storagepb::KeyValue::default()
+        };
+        let found = response.take_kvs().pop();
+        Ok(found.map_or_else(missing, |kv| record(kv.0)).into())
+    }
+
+    /// Compares all keys at a revision, 0 for the latest, with the state that they should have.
+    pub(in crate::replica) async fn compare(
+        self,
+        state: &PrimaryState,
+        revision: i64,
+        mut each: impl FnMut(Difference),
+    ) -> Result<(), Failure> {
+        for (_, range) in self.scope.parts() {
+            let mut pager = Pager::new(range.clone(), PageSize::adaptive(100));
+            while let Some(request) = pager.request() {
+                let options = GetOptions::new()
+                    .with_range(request.range.request_end())
+                    .with_limit(request.api_limit())
+                    .with_revision(revision);
+                let reading = self.cluster.get_large(request.range.start(), options);
+                let mut response = reading.await?;
+                let page = response.take_kvs().into_iter().map(KeyValue::from);
+                let page: Vec<KeyValue> = page.collect();
+                let last = page.last().filter(|_| response.more());
+                let summary = PageSummary {
+                    keys: page.len(),
+                    bytes: page.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
+                    continues_after: last.map(|last| last.key.as_ref()),
+                };
+                let seen = pager.advance(&request, summary);
+                let differing = differences(self.scope, state, &seen, page);
+                differing.into_iter().for_each(&mut each);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl From<storagepb::KeyValue> for StrayWrite {
+    fn from(event: storagepb::KeyValue) -> Self {
+        Self {
+            key: event.key,
+            revision: event.mod_revision,
+            value: (event.version > 0).then_some(event.value),
+            lease: LeaseId(event.lease),
+        }
+    }
+}
+
+/// Reads a watch of the checkpoint up to its write in revision `last`.
+async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Interrupted> {
+    let (mut own, mut reached) = (OwnRevisions::default(), 0);
+    while reached < last {
+        match watch.receive().await? {
+            Watched::Compacted(at) => return Err(Interrupted::Compacted(at.0)),
+            Watched::Progress(_) => {}
+            Watched::Events(events) => {
+                for event in events {
+                    // The record of a promotion is no checkpoint, and revokes no lease with keys.
+                    let revokes_next = Checkpoint::decode(&event.value)
+                        .is_ok_and(|checkpoint| checkpoint.deletion.is_some());
+                    reached = event.mod_revision;
+                    own.insert(reached, revokes_next);
+                }
+            }
+        }
+    }
+    Ok(own)
+}
+
+/// Reads a watch until it has delivered revision `last`. With `quiet_since`, the time at which it
+/// was opened, its reports of progress alone are not trusted.
+async fn read_up_to(
+    mut watch: Watch,
+    last: i64,
+    mut quiet_since: Option<Instant>,
+    mut each: impl FnMut(StrayWrite),
+) -> Result<(), Interrupted> {
+    let (mut reached, mut is_due) = (0, true);
+    while reached < last {
+        if is_due && quiet_since.is_none_or(|since| since.elapsed() >= QUIET) {
+            watch.request_progress().await?;
+        }
+        let received = timeout(ASK_PROGRESS_EVERY, watch.receive()).await;
+        is_due = received.is_err();
+        match received.ok().transpose()? {
+            None => {}
+            Some(Watched::Compacted(at)) => return Err(Interrupted::Compacted(at.0)),
+            Some(Watched::Progress(revision)) => {
+                if quiet_since.is_none_or(|since| since.elapsed() >= QUIET) {
+                    reached = revision.0;
+                }
+            }
+            Some(Watched::Events(events)) => {
+                quiet_since = quiet_since.map(|_| Instant::now());
+                reached = events.last().map_or(reached, |event| event.mod_revision);
+                events.into_iter().map(StrayWrite::from).for_each(&mut each);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The keys with stray writes that no instance has saved and repaired yet, and the point up to which
+/// that is known; none for a shared scope. Changes nothing, and works while the stream goes on.
+pub async fn unverified_keys(
+    standby: &mut Etcd,
+    stream: &str,
+    scope: &Scope,
+) -> Result<(BTreeSet<Bytes>, Option<Watermark>), Fatal> {
+    let cluster = standby.cluster().another_connection();
+    let Some(history) = History::of(Some(&cluster), stream, scope) else {
+        return Ok((BTreeSet::new(), None));
+    };
+    let reading = history.reading().await?;
+    let found = history.writes_or_unknown(reading.verified(), &reading);
+    let found = found.await;
+    let mut keys: BTreeSet<Bytes> = found.writes.into_iter().map(|write| write.key).collect();
+    if found.is_partial {
+        let known = Box::pin(known(standby, stream, Wanted::Everything)).await?;
+        if !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
+            return Ok((keys, None));
+        }
+        // The ledger holds from its checkpoint up to the next one, which is after the reading.
+        let at = known.written_at.max(reading.now.revision);
+        let note = |difference: Difference| drop(keys.insert(difference.name));
+        Box::pin(history.compare(&known.state, at, note)).await?;
+    }
+    Ok((keys, Some(reading.now)))
+}

@@ -1,0 +1,27 @@
+//! Stray writes: changes that other clients make to the stream's keys before a promotion.
+//!
+//! ```text
+//! Watermark: did another client make a revision?   one small read a second
+//! History:   which of our keys did it write?       a short watch over those revisions
+//! Strays:    log, count, save, then repair         between batches, or in a promotion
+//! ```
+//!
+//! The watermark up to which all stray writes are saved and repaired is stored with the batches, so
+//! the next instance, `switch` or `promote` continues from there. Where the standby's history is
+//! gone, all keys are compared with the ledger instead.
+
+mod file;
+mod history;
+mod monitor;
+mod repair;
+mod suspects;
+mod tend;
+mod watermark;
+
+pub use file::{stray_file_in, temporary_stray_file};
+pub(super) use history::History;
+pub use history::unverified_keys;
+pub use repair::StrayView;
+pub(super) use repair::{KEYS_PER_REPAIR, Strays, corrections};
+pub(super) use tend::{Tending, baseline};
+pub use watermark::{Reading, Watermark};

@@ -1,0 +1,90 @@
+//! The task that looks for stray writes, so that no batch waits for the standby's history. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::history::{Found, History};
+use super::watermark::Watermark;
+use crate::client::Cluster;
+use crate::replica::ReplicaOptions;
+
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// Failed reads of the history in a row, after which all keys are compared instead.
+const FAILURES_MAX: u32 = 3;
+
+/// The stray writes since the previous finding.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub(super) found: Found,
+    pub(super) until: Watermark,
+}
+
+/// Dropping it ends the task.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    pub(super) findings: mpsc::Receiver<Finding>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Monitor {
+    pub(super) fn start(cluster: Cluster, options: &ReplicaOptions, since: Watermark) -> Self {
+        let (sender, findings) = mpsc::channel(1);
+        let (stream, scope) = (options.stream.clone(), Arc::clone(&options.scope));
+        let task = tokio::spawn(async move {
+            if let Some(history) = History::of(Some(&cluster), &stream, &scope) {
+                Box::pin(run(history, since, sender)).await;
+            }
+        });
+        Self {
+            findings,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+}
+
+async fn run(history: History<'_>, mut since: Watermark, findings: mpsc::Sender<Finding>) {
+    let (mut reported, mut failures) = (since, 0);
+    loop {
+        if let Some(finding) = poll(history, since, &mut failures).await {
+            since = finding.until;
+            if finding.found.is_partial || !finding.found.writes.is_empty() {
+                if findings.send(finding).await.is_err() {
+                    return;
+                }
+                reported = since;
+            } else if reported != since && findings.try_send(finding).is_ok() {
+                // While the replica is busy with a snapshot, a later finding replaces this one.
+                reported = since;
+            }
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+async fn poll(history: History<'_>, since: Watermark, failures: &mut u32) -> Option<Finding> {
+    let reading = match history.reading().await {
+        Ok(reading) => reading,
+        Err(failure) => {
+            // The stream's writer reports an outage of the standby.
+            tracing::debug!(%failure, "cannot poll the standby for stray writes");
+            history.cluster.leave_endpoint();
+            return None;
+        }
+    };
+    let found = match Box::pin(history.writes(since, &reading)).await {
+        Ok(found) => found,
+        Err(failure) => {
+            tracing::warn!(%failure, "cannot read the standby's history to find stray writes");
+            history.cluster.leave_endpoint();
+            *failures += 1;
+            (*failures >= FAILURES_MAX).then(Found::unknown)?
+        }
+    };
+    *failures = 0;
+    let until = reading.now;
+    Some(Finding { found, until })
+}

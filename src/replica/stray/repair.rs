@@ -1,0 +1,219 @@
+//! Logs, counts and saves stray writes, and works out the writes that repair them. IO.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::file;
+use super::history::History;
+use super::suspects::{StrayWrite, Suspects};
+use crate::client::{Failure, Members};
+use crate::etcd::range::KeyRange;
+use crate::pipeline::plan::Write;
+use crate::pipeline::resolve::PrimaryState;
+use crate::replica::compare::{Difference, KeyMismatch};
+
+/// Keys that are repaired at once, while batches wait.
+pub(in crate::replica) const KEYS_PER_REPAIR: usize = 50;
+/// Of the writes that are found together, this many are logged one by one.
+const LOGGED_MAX: usize = 5;
+
+/// Stray writes, for the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayView {
+    /// Puts and deletes since the instance started.
+    pub total: u64,
+    /// Keys that are not repaired yet.
+    pub unrepaired_keys: usize,
+    /// Another client wrote, and a comparison has yet to find out which keys.
+    pub is_comparing: bool,
+    /// Why they cannot be saved, which blocks the repair.
+    pub save_error: Option<String>,
+}
+
+/// The stray writes that are found and not repaired yet.
+#[derive(Debug)]
+pub(in crate::replica) struct Strays {
+    /// None for a writer that makes no repairs, such as a replay.
+    file: Option<PathBuf>,
+    pub(super) suspects: Suspects,
+    unsaved: Vec<StrayWrite>,
+    pub(super) view: watch::Sender<StrayView>,
+}
+
+impl Strays {
+    pub(in crate::replica) fn new(file: Option<PathBuf>, view: watch::Sender<StrayView>) -> Self {
+        Self {
+            file,
+            suspects: Suspects::default(),
+            unsaved: Vec::new(),
+            view,
+        }
+    }
+
+    pub(in crate::replica) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.suspects.keys()
+    }
+
+    pub(in crate::replica) fn is_suspect(&self, key: &[u8]) -> bool {
+        self.suspects.contains(key)
+    }
+
+    /// True while there are writes that the file does not have. Nothing is repaired then.
+    pub(in crate::replica) fn is_blocked(&self) -> bool {
+        !self.unsaved.is_empty()
+    }
+
+    /// Takes the writes that the history has up to a revision.
+    pub(in crate::replica) async fn add_history(&mut self, writes: Vec<StrayWrite>, until: i64) {
+        let new = self.suspects.add_history(writes, until);
+        self.record(new).await;
+    }
+
+    async fn record(&mut self, writes: Vec<StrayWrite>) {
+        for write in writes.iter().take(LOGGED_MAX) {
+            tracing::error!(
+                key = %write.key.escape_ascii(),
+                operation = write.operation(),
+                revision = write.revision,
+                "stray write: another client changed a replicated key in the standby"
+            );
+        }
+        if writes.len() > LOGGED_MAX {
+            tracing::error!(count = writes.len() - LOGGED_MAX, "more stray writes");
+        }
+        self.view.send_modify(|view| {
+            view.total += writes.len() as u64;
+            view.unrepaired_keys = self.suspects.keys().len();
+        });
+        self.unsaved.extend(writes);
+        self.save().await;
+    }
+
+    /// Tries to save what is unsaved. A failure is logged once, and stays in the status.
+    pub(super) async fn save(&mut self) {
+        let Some(path) = self.file.as_ref().filter(|_| self.is_blocked()) else {
+            return self.unsaved.clear();
+        };
+        let (target, writes) = (path.clone(), self.unsaved.clone());
+        let saved = tokio::task::spawn_blocking(move || file::append(&target, &writes)).await;
+        let (saved, file) = (saved.unwrap_or_else(|it| Err(it.into())), path.display());
+        let error = saved.err().map(|error| format!("{file}: {error}"));
+        match &error {
+            None => {
+                tracing::info!(count = self.unsaved.len(), %file, "saved stray writes");
+                self.unsaved = Vec::new();
+            }
+            Some(error) if self.view.borrow().save_error.as_ref() != Some(error) => {
+                tracing::error!(%error, "cannot save stray writes, so they are not repaired");
+            }
+            Some(_) => {}
+        }
+        self.view.send_modify(|view| view.save_error = error);
+    }
+
+    /// Compares keys with the ledger, saves those that differ, and returns the writes that repair
+    /// them. A key is left out if it cannot be saved, or if its right value is not to be had.
+    pub(in crate::replica) async fn plan_repair(
+        &mut self,
+        history: History<'_>,
+        state: &PrimaryState,
+        primary: Option<&Members>,
+        keys: &[Bytes],
+    ) -> Result<Vec<Write>, Failure> {
+        if self.is_blocked() {
+            return Ok(Vec::new());
+        }
+        let (mut differences, mut states) = (Vec::new(), Vec::new());
+        for current in history.current(keys).await? {
+            match current.clone().difference(history.scope, state) {
+                Some(difference) => {
+                    differences.push(difference);
+                    states.push(current);
+                }
+                None => self.suspects.remove(&current.key),
+            }
+        }
+        let new = self.suspects.add_current(states);
+        self.record(new).await;
+        if self.is_blocked() {
+            return Ok(Vec::new());
+        }
+        let seeking = differences.iter();
+        let earlier = join_all(seeking.map(|it| self.earlier_value(history, state, it))).await;
+        let (mut writes, mut rest) = (Vec::new(), Vec::new());
+        for (difference, value) in differences.into_iter().zip(earlier) {
+            match value {
+                Some(value) => writes.push(Write::put(difference.name, value)),
+                None => rest.push(difference),
+            }
+        }
+        writes.extend(corrections(rest, state, primary).await);
+        Ok(writes)
+    }
+
+    /// The right value of a key, if the standby's own history still has it.
+    async fn earlier_value(
+        &self,
+        history: History<'_>,
+        state: &PrimaryState,
+        difference: &Difference,
+    ) -> Option<Bytes> {
+        let (_, meta) = difference.needs_value()?;
+        let mut revisions = self.suspects.revisions_before(&difference.name);
+        // An aligned standby got the value in the same revision as the primary.
+        revisions.push(meta.modified.0);
+        for revision in revisions {
+            match history.read_at(&difference.name, revision).await {
+                Ok(StrayWrite {
+                    value: Some(value), ..
+                }) if state.digest_key().digest(&value) == meta.digest => return Some(value),
+                Ok(_) => {}
+                Err(failure) => tracing::debug!(%failure, revision, "no earlier value of a key"),
+            }
+        }
+        None
+    }
+
+    /// These keys were written with their right state.
+    pub(in crate::replica) fn note_repaired(&mut self, keys: &[Bytes]) {
+        keys.iter().for_each(|key| self.suspects.remove(key));
+        let left = self.suspects.keys().len();
+        self.view.send_modify(|view| view.unrepaired_keys = left);
+        if !keys.is_empty() {
+            tracing::info!(keys = keys.len(), left, "repaired stray writes");
+        }
+    }
+}
+
+/// The writes that remove differences. A value is taken from the primary only if it is the one that
+/// the ledger has the digest of; otherwise its key is left out.
+pub(in crate::replica) async fn corrections(
+    differences: Vec<Difference>,
+    state: &PrimaryState,
+    primary: Option<&Members>,
+) -> Vec<Write> {
+    let needed = differences.iter().filter_map(Difference::needs_value);
+    let keys: Vec<_> = needed.map(|(key, _)| key.clone()).collect();
+    let values = match primary {
+        Some(primary) if !keys.is_empty() => primary.values(&keys).await,
+        Some(_) | None => Vec::new(),
+    };
+    let mut values = values.into_iter();
+    let correction = |difference: Difference| {
+        let value = match (difference.expected, difference.found) {
+            (None, _) => return Some(Write::Delete(KeyRange::single(&difference.name))),
+            // The lease may end before this is written, and the key with it.
+            (Some(_), KeyMismatch::Leased(value)) => value,
+            (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
+                let value = values.next().flatten();
+                value.filter(|value| state.digest_key().digest(value) == meta.digest)?
+            }
+        };
+        Some(Write::put(difference.name, value))
+    };
+    differences.into_iter().filter_map(correction).collect()
+}
