@@ -120,6 +120,19 @@ groups:
           summary: Somebody else writes to the standby, and had changed {{ $value }} keys by the last check.
           runbook: standby-changed.md
 
+      - alert: EtcdSyncerStrayWrites
+        # The first term catches writes that an instance found before its first scrape.
+        expr: |
+          max by (namespace, job) (
+            (etcd_syncer_stray_writes_total unless etcd_syncer_stray_writes_total offset 15m)
+            or increase(etcd_syncer_stray_writes_total[15m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A client writes to the standby. Its writes are saved to a file and reverted.
+          runbook: standby-changed.md
+
       - alert: EtcdSyncerCheckOld
         expr: |
           time() - max by (namespace, job) (etcd_syncer_check_timestamp_seconds)

@@ -216,6 +216,35 @@ tests:
               summary: Somebody else writes to the standby, and had changed 3 keys by the last check.
               runbook: standby-changed.md
 
+  - name: stray writes while an instance runs, and before the first scrape of another
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_stray_writes_total{job="orders"}
+        values: 0x20 3x60
+      - series: etcd_syncer_stray_writes_total{job="started"}
+        values: _x50 2x30
+    alert_rule_test:
+      - alertname: EtcdSyncerStrayWrites
+        eval_time: 20m
+      - alertname: EtcdSyncerStrayWrites
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: orders}
+            exp_annotations:
+              summary: A client writes to the standby. Its writes are saved to a file and reverted.
+              runbook: standby-changed.md
+      - alertname: EtcdSyncerStrayWrites
+        eval_time: 45m
+      - alertname: EtcdSyncerStrayWrites
+        eval_time: 52m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: started}
+            exp_annotations:
+              summary: A client writes to the standby. Its writes are saved to a file and reverted.
+              runbook: standby-changed.md
+      - alertname: EtcdSyncerStrayWrites
+        eval_time: 75m
+
   - name: a check is 4 hours old, another one is switched off
     interval: 1m
     input_series:

@@ -294,3 +294,16 @@ fn show_bytes(bytes: &[u8]) -> String {
     let start = bytes[..SHOWN_BYTES].escape_ascii();
     format!("\"{start}\"... ({} bytes)", bytes.len())
 }
+
+/// Changes the standby in a revision that counts as the stream's own, so that only a comparison of
+/// the keys finds it, as with damage on a disk.
+///
+/// # Errors
+/// If the standby refuses it.
+pub async fn damage_standby(standby: &Client, mut ops: Vec<etcd_client::TxnOp>) -> Result<()> {
+    let padding = etcd_syncer::pipeline::reserved::padding_key(super::STREAM);
+    ops.push(etcd_client::TxnOp::put(padding.as_ref(), "", None));
+    let txn = etcd_client::Txn::new().and_then(ops);
+    standby.kv_client().txn(txn).await?;
+    Ok(())
+}

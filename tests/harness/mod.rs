@@ -65,8 +65,8 @@ pub use cluster::{Cluster, ClusterBuilder};
 pub use command::{STREAM, command, halfway, halfway_with, interrupted, paste, report};
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
-    key_differences, known_leases, lease_differences, put_last, read_keys, read_leases,
-    read_standby_leases, wait_same, wait_same_keys_and_values,
+    damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
+    read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
 };
 pub use http::{Response, get as http_get};
 pub use interrupt::unless_interrupted;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, Permission, PutOptions};
+use etcd_client::{Client, Permission, PutOptions, TxnOp};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Version, attach, command};
+use crate::harness::{Cluster, Version, attach, command, damage_standby};
 
 const ROUNDS: usize = 10;
 const PUTS_PER_SECOND: usize = 2_000;
@@ -69,11 +69,14 @@ async fn plant(standby: &Cluster) -> Result<()> {
     let lease = meddler.lease_grant(3_600, None).await?.id();
     for number in 0..EACH {
         let key = |kind: usize| format!("still/{:05}", kind * 1_000 + number);
-        meddler.put(key(1), "wrong", None).await?;
-        meddler.delete(key(2), None).await?;
-        meddler.put(format!("{}-more", key(3)), "", None).await?;
         let leased = PutOptions::new().with_lease(lease);
-        meddler.put(key(4), "right", Some(leased)).await?;
+        let ops = vec![
+            TxnOp::put(key(1), "wrong", None),
+            TxnOp::delete(key(2), None),
+            TxnOp::put(format!("{}-more", key(3)), "", None),
+            TxnOp::put(key(4), "right", Some(leased)),
+        ];
+        damage_standby(&meddler, ops).await?;
     }
     for number in 0..USERS {
         if number % 2 == 0 {

@@ -74,6 +74,12 @@ impl<'a> Scene<'a> {
         let shown = self.run(get, &[]).await?;
         ensure!(shown.contains("services/web/1"), "{shown}");
 
+        std::fs::write(self.operator.terminal.folder().join("value"), b"\xff\n")?;
+        let restore = "etcdctl --endpoints \"$PRIMARY\" put services/web/1 < value";
+        self.run(restore, &[]).await?;
+        let restored = self.client.get("services/web/1", None).await?;
+        ensure!(restored.kvs()[0].value() == b"\xff\n", "{restored:?}");
+
         let (record, records) = (checkpoint_key("s"), stream_prefix("s"));
         self.client.put(record.as_ref(), "", None).await?;
         let delete = "etcdctl del --prefix -- {}";

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, Permission, PutOptions};
+use etcd_client::{Client, Permission, PutOptions, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, Workload, attach, cases, command, eventually, free_port, read_keys,
+    Cluster, Syncer, Version, Workload, attach, cases, command, damage_standby, eventually,
+    free_port, read_keys,
 };
 
 const SOON: Duration = Duration::from_secs(20);
@@ -29,16 +30,19 @@ async fn check(
     Ok((output.status.code(), report))
 }
 
-/// Somebody mistakes the standby for the primary.
+/// Differences of each kind that no watch for stray writes repairs first.
 async fn meddle(standby: &Cluster) -> Result<Client> {
     let mut meddler = standby.client().await?;
-    meddler.put("copy/00003", "another value", None).await?;
-    meddler.delete("copy/00005", None).await?;
-    meddler.put("copy/00005a", "", None).await?;
-    meddler.put("not/ours", "", None).await?;
     let lease = meddler.lease_grant(3600, None).await?.id();
     let leased = PutOptions::new().with_lease(lease);
-    meddler.put("copy/00007", "7", Some(leased)).await?;
+    let ops = vec![
+        TxnOp::put("copy/00003", "another value", None),
+        TxnOp::delete("copy/00005", None),
+        TxnOp::put("copy/00005a", "", None),
+        TxnOp::put("not/ours", "", None),
+        TxnOp::put("copy/00007", "7", Some(leased)),
+    ];
+    damage_standby(&meddler, ops).await?;
     Ok(meddler)
 }
 
@@ -146,6 +150,8 @@ async fn what_others_change_is_mended() -> Result<()> {
         whole(status) && status["check"]["differed"] == 0 && status["not_in_sync"].is_null()
     };
     syncer.wait_status("it is mended", SOON, mended).await?;
+    let saved = std::fs::read_to_string(syncer.data_dir().join("stray-writes.jsonl"))?;
+    ensure!(saved.lines().count() == 4, "{saved}");
 
     // Without a syncer the command does it, users and roles too.
     let mut client = primary.client().await?;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::DeleteOptions;
+use etcd_client::{DeleteOptions, TxnOp};
 
 use crate::harness::{
-    Cluster, Version, attach, command, paste, report, wait_phase, wait_same_keys_and_values,
+    Cluster, Version, attach, command, damage_standby, paste, report, wait_phase,
+    wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -61,7 +62,7 @@ async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Resul
     let _syncer = attach(&primary, &standby, &[&urls]).await?;
     primary.client().await?.put("a", "1", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
-    standby.client().await?.delete("a", None).await?;
+    damage_standby(&standby.client().await?, vec![TxnOp::delete("a", None)]).await?;
 
     let refused = command("switch", &standby, &["--yes", &urls]).await?;
     let said = String::from_utf8_lossy(&refused.stderr);
