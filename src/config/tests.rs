@@ -73,7 +73,7 @@ fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/etcd-syncer.yaml");
     let shipped = File::read(&shipped, &command()).unwrap();
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
-    let plain = with(&[]).unwrap();
+    let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
     assert_eq!(config.source.peers().unwrap().urls.len(), 3);
     assert_eq!(config.standby.endpoints.len(), 3);
     let shown = |options: &replica::ReplicaOptions| format!("{options:?}");

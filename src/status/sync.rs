@@ -385,6 +385,34 @@ mod tests {
     }
 
     #[test]
+    fn stray_writes_are_out_of_sync_until_they_are_repaired() {
+        let now = Instant::now();
+        let board = board(now);
+        board.proof.send_replace(Some(told(12, 7, now)));
+        let why = |unrepaired_keys, is_comparing, save_error: Option<&str>| {
+            board.replica.strays.send_replace(StrayView {
+                total: 3,
+                unrepaired_keys,
+                is_comparing,
+                save_error: save_error.map(str::to_owned),
+            });
+            Page::of(&board, now).not_in_sync
+        };
+        assert!(
+            why(2, false, None)
+                .unwrap()
+                .contains("2 keys not repaired yet")
+        );
+        assert!(
+            why(2, false, Some("f: full"))
+                .unwrap()
+                .contains("saved to f: full")
+        );
+        assert!(why(0, true, None).unwrap().contains("comparing all keys"));
+        assert_eq!(why(0, false, None), None);
+    }
+
+    #[test]
     fn a_voter_is_never_in_sync() {
         let now = Instant::now();
         let board = board(now);

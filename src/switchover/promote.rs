@@ -108,14 +108,8 @@ pub(super) async fn promote_alone(
             steps.done(Box::pin(freeze_primary(clusters, known)).await);
         }
     }
-    Box::pin(strays::repair(
-        clusters,
-        known,
-        &mut promoting,
-        None,
-        &mut steps,
-    ))
-    .await?;
+    let repairing = strays::repair_or_explain(clusters, known, &mut promoting, &mut steps);
+    Box::pin(repairing).await?;
     let is_asked = !clusters.force && !promoting.record().is_open();
     let resting = must_rest(clusters, is_asked);
     let report = Box::pin(finish(clusters, &mut promoting, known, resting, steps)).await?;

@@ -45,8 +45,8 @@ pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
         }
         if began.elapsed() > REPAIRED_WITHIN {
             let message = format!(
-                "another client wrote to the standby, and {keys} were not repaired within \
-                 {REPAIRED_WITHIN:?}. The primary was not frozen. Stop that client, see \
+                "another client wrote to {keys} in the standby, and the repair has not finished \
+                 within {REPAIRED_WITHIN:?}. The primary was not frozen. Stop that client, see \
                  `etcd-syncer status` for what blocks the repair, and run this again"
             );
             return Err(Fatal::new(Exit::Failed, message));
@@ -108,6 +108,26 @@ pub(super) async fn repair(
     }
     steps.done(message);
     Ok(())
+}
+
+/// The same for a caller that cannot abort the promotion itself.
+pub(super) async fn repair_or_explain(
+    clusters: &Clusters,
+    known: &Assessment,
+    promoting: &mut Promoting<Etcd>,
+    steps: &mut Steps<'_>,
+) -> Result<(), Fatal> {
+    let repaired = repair(clusters, known, promoting, None, steps).await;
+    repaired.map_err(|error| match error.exit == Exit::Failed {
+        true => {
+            let message = format!(
+                "{error}. Return to the primary with `etcd-syncer switch --abort`, or open the \
+                 standby as it is with `etcd-syncer promote --accept-loss`"
+            );
+            Fatal::new(error.exit, message)
+        }
+        false => error,
+    })
 }
 
 /// The step about writes that came between the repair and `until`, right before the opening.

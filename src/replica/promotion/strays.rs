@@ -95,7 +95,7 @@ impl<S: Standby> Promoting<S> {
             let mut found = history.writes_or_unknown(since, reading).await;
             let mut keys = BTreeSet::new();
             if found.is_partial {
-                let note = |difference: Difference| drop(keys.insert(difference.name));
+                let note = |difference: Difference| keys.extend([difference.name]);
                 Box::pin(history.compare(&this.state, 0, note)).await?;
             }
             found

@@ -339,7 +339,7 @@ pub async fn unverified_keys(
         }
         // The ledger holds from its checkpoint up to the next one, which is after the reading.
         let at = known.written_at.max(reading.now.revision);
-        let note = |difference: Difference| drop(keys.insert(difference.name));
+        let note = |difference: Difference| keys.extend([difference.name]);
         Box::pin(history.compare(&known.state, at, note)).await?;
     }
     Ok((keys, Some(reading.now)))

@@ -13,7 +13,7 @@ use crate::client::{Cluster, Members};
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::claim::{Patience, failed};
-use crate::replica::standby::{Failure, Leases, Standby};
+use crate::replica::standby::{Leases, Standby};
 use crate::replica::{CommitError, Replica, ReplicaOptions, Shown};
 
 /// Between attempts to save, and between rounds over the keys that could not be repaired.
@@ -54,6 +54,8 @@ pub(in crate::replica) struct Tending {
     next_comparison: Instant,
     next_step: Instant,
     paused_until: Instant,
+    /// The repair of some keys was not tried yet, and may need their earlier values.
+    needs_history: bool,
     defers_compaction: bool,
 }
 
@@ -99,6 +101,7 @@ impl Tending {
             next_comparison: now,
             next_step: now,
             paused_until: now,
+            needs_history: false,
             defers_compaction: false,
         }
     }
@@ -172,12 +175,17 @@ impl<S: Standby + Leases> Replica<S> {
         {
             tending.arrived = monitor.findings.try_recv().ok();
         }
+        let has_finding = tending.arrived.is_some();
         if let Some(finding) = tending.arrived.take() {
             Box::pin(self.take_finding(finding)).await;
         }
         let is_due = self.tending.due().is_some_and(|due| due <= Instant::now());
         if is_due && !stop.is_cancelled() {
             Box::pin(self.step(primary)).await?;
+            self.show();
+        }
+        if (has_finding || is_due) && std::mem::take(&mut self.tending.defers_compaction) {
+            Box::pin(self.compact()).await;
         }
         Ok(())
     }
@@ -199,14 +207,12 @@ impl<S: Standby + Leases> Replica<S> {
         }
         let state = self.pipeline.state();
         found.writes.retain(|write| write.matters(scope, state));
+        tending.needs_history |= !found.writes.is_empty();
         let adding = tending.strays.add_history(found.writes, until.revision);
         adding.await;
         tending.examined = until;
         if tending.is_settled() {
             tending.verified = Some(until);
-        }
-        if std::mem::take(&mut tending.defers_compaction) {
-            self.compact().await;
         }
     }
 
@@ -233,6 +239,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.check_now();
         }
         let mut keys = self.tending.strays.suspects.next_keys(KEYS_PER_REPAIR);
+        self.tending.needs_history &= !keys.is_empty();
         if !keys.is_empty() {
             let count = keys.len();
             // The ledger does not describe the standby's copy of a key that a batch is to write.
@@ -247,6 +254,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
         if self.tending.is_settled() {
             self.tending.verified = Some(self.tending.examined);
+            self.tending.needs_history = false;
             self.shown.follow.send_modify(|view| view.checked.left = 0);
             // Or the next writer would report the same writes again.
             if std::mem::take(&mut self.tending.must_store) {
@@ -273,25 +281,20 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(history) = History::of(standby, &options.stream, &options.scope) else {
             return Ok(keys.len());
         };
-        let planned = match tending.strays.is_blocked() {
-            true => Err(Failure::Refused(
-                "earlier stray writes are not saved".to_owned(),
-            )),
-            false => {
-                let state = self.pipeline.state();
-                Box::pin(tending.strays.plan_repair(history, state, primary, keys)).await
-            }
+        let (strays, state) = (&mut tending.strays, self.pipeline.state());
+        let planned = match strays.is_blocked() {
+            true => None,
+            false => Box::pin(strays.plan_repair(history, state, primary, keys))
+                .await
+                .inspect_err(|failure| tracing::warn!(%failure, "cannot read keys to repair them"))
+                .ok(),
         };
-        let writes = match planned {
-            Ok(writes) => writes,
-            Err(failure) => {
-                tracing::warn!(reason = failure.reason(), "cannot repair stray writes now");
-                // Keys that only a comparison has found must not be forgotten.
-                if !keys.iter().all(|key| tending.strays.suspects.contains(key)) {
-                    tending.comparison = Comparison::Needed;
-                }
-                return Ok(keys.len());
+        let Some(writes) = planned else {
+            // Keys that only a comparison has found must not be forgotten.
+            if !keys.iter().all(|key| strays.is_suspect(key)) {
+                tending.comparison = Comparison::Needed;
             }
+            return Ok(keys.len());
         };
         let repaired: Vec<Bytes> = writes.iter().map(|it| it.first_key().clone()).collect();
         if !writes.is_empty() {
@@ -299,24 +302,22 @@ impl<S: Standby + Leases> Replica<S> {
         }
         let strays = &mut self.tending.strays;
         strays.note_repaired(&repaired);
-        let left = keys.iter().filter(|key| strays.suspects.contains(key));
+        let left = keys.iter().filter(|key| strays.is_suspect(key));
         Ok(left.count())
     }
 
-    /// False while a compaction at this revision could drop stray writes that are not found yet. It
-    /// is then tried again after the monitor's next finding.
+    /// False while a compaction at this revision could drop stray writes that are not found yet, or
+    /// the values that they replaced. [`Self::tend_strays`] then tries it again.
     pub(in crate::replica) async fn may_compact(&mut self, revision: i64) -> bool {
         let (options, tending) = (&self.options, &mut self.tending);
         // A file that cannot be written must not let the standby grow.
         let is_monitoring = tending.monitor.is_some() && !tending.strays.is_blocked();
-        let standby = self.writer.standby().client();
-        let history = History::of(standby, &options.stream, &options.scope);
-        let Some(history) =
-            history.filter(|_| is_monitoring && revision > tending.examined.revision)
-        else {
+        let standby = self.writer.standby().client().filter(|_| is_monitoring);
+        let Some(history) = History::of(standby, &options.stream, &options.scope) else {
             return true;
         };
-        if !tending.defers_compaction {
+        tending.defers_compaction |= tending.needs_history;
+        if !tending.defers_compaction && revision > tending.examined.revision {
             tending.defers_compaction = match history.reading().await {
                 Ok(reading) => !reading.now.is_clean_since(tending.examined),
                 Err(failure) => {

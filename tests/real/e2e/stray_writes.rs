@@ -45,7 +45,6 @@ impl Pair {
     async fn start(version: Version, setup: Setup<'_>) -> Result<Self> {
         let cluster = || {
             let builder = Cluster::builder(version).no_fsync();
-            let builder = builder.extra_args(["--election-timeout=100", "--heartbeat-interval=20"]);
             match setup.login {
                 Some(login) => builder.secured(login).start(),
                 None => builder.start(),
@@ -65,6 +64,9 @@ impl Pair {
         }
         if setup.has_primary_endpoints {
             builder = builder.args(primary_args(&primary)?);
+        }
+        if let Some(password) = primary.security().and_then(|it| it.password()) {
+            builder = builder.env("ETCD_SYNCER_PRIMARY_PASSWORD", password);
         }
         if setup.is_ordered {
             builder = builder.args(standby.ordered_args()?);
