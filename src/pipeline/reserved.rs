@@ -78,8 +78,8 @@ pub fn ledger(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/").into())
 }
 
-/// How far the standby is known to have no stray write that is not repaired. It lies in the ledger's
-/// range, so that it ends with the ledger when a former primary becomes a standby again.
+/// The point up to which all stray writes are repaired. It lies in the ledger's range, so that it
+/// is deleted with the ledger when a former primary becomes a standby again.
 #[must_use]
 pub fn verified_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/verified").into()

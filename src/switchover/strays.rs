@@ -55,7 +55,7 @@ pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
     }
 }
 
-/// The caveat about stray writes that no instance has repaired. A failure does not block a failover.
+/// The caveat about stray writes that are not repaired yet. A failure does not block a failover.
 pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal> {
     let (mut standby, _) = clusters.standby().await?;
     Ok(match unverified(clusters, &mut standby).await {

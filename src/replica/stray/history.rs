@@ -317,8 +317,8 @@ async fn read_up_to(
     Ok(())
 }
 
-/// The keys with stray writes that no instance has saved and repaired yet, and the point up to which
-/// that is known; none for a shared scope. Changes nothing, and works while the stream goes on.
+/// The keys with stray writes that no instance has saved and repaired yet, and the point up to
+/// which that is known; none for a shared scope. Changes nothing, and works beside an instance.
 pub async fn unverified_keys(
     standby: &mut Etcd,
     stream: &str,

@@ -59,8 +59,8 @@ pub struct Reading {
 
 impl Reading {
     /// The point up to which the standby counts as verified. Without a stored watermark, as after
-    /// `seed` or an upgrade, that is the last checkpoint. Padding after it then looks foreign, which
-    /// costs one read of the history.
+    /// `seed` or an upgrade, that is the last checkpoint. Padding after it then looks foreign,
+    /// which costs one read of the history.
     pub(in crate::replica) fn verified(&self) -> Watermark {
         let stored = self.stored.filter(|it| it.revision <= self.now.revision);
         stored.unwrap_or(match self.checkpoint_at {
