@@ -222,6 +222,10 @@ impl<S: Standby + Leases> Replica<S> {
 
     async fn finish_check(&mut self) -> Result<(), CommitError> {
         self.tending.note_compared();
+        // Keys that an earlier page left may have been repaired since.
+        if self.tracks_strays() && self.tending.is_settled() {
+            self.checks.found.left = 0;
+        }
         let checks = &mut self.checks;
         let now = Instant::now();
         checks.found.finished = Some(now);

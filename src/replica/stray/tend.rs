@@ -147,7 +147,8 @@ impl Tending {
         self.arrived.is_none() && !self.strays.is_blocked()
     }
 
-    fn is_settled(&self) -> bool {
+    /// True if every stray write that was found is repaired.
+    pub(in crate::replica) fn is_settled(&self) -> bool {
         self.strays.keys().len() == 0 && self.comparison == Comparison::NotNeeded
     }
 
