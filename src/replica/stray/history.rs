@@ -302,11 +302,8 @@ async fn read_up_to(
         match received.ok().transpose()? {
             None => {}
             Some(Watched::Compacted(at)) => return Err(Interrupted::Compacted(at.0)),
-            Some(Watched::Progress(revision)) => {
-                if quiet_since.is_none_or(|since| since.elapsed() >= QUIET) {
-                    reached = revision.0;
-                }
-            }
+            Some(Watched::Progress(_)) if quiet_since.is_some_and(|at| at.elapsed() < QUIET) => {}
+            Some(Watched::Progress(revision)) => reached = revision.0,
             Some(Watched::Events(events)) => {
                 quiet_since = quiet_since.map(|_| Instant::now());
                 reached = events.last().map_or(reached, |event| event.mod_revision);
