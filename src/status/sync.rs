@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::page::{LagPage, Page};
 use super::snapshot::SnapshotPage;
 use crate::etcd::plural::counted;
-use crate::replica::Proof;
+use crate::replica::{Proof, StrayView};
 
 /// A leader that was not heard for so long is lost: it sends a heartbeat every 100 ms by default.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
@@ -147,6 +147,9 @@ impl Page {
     }
 
     pub(super) fn why_not_whole(&self) -> Option<String> {
+        if let Some(why) = why_stray(&self.stray_writes) {
+            return Some(why);
+        }
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
             format!(
@@ -226,6 +229,23 @@ impl Page {
             ),
         })
     }
+}
+
+fn why_stray(strays: &StrayView) -> Option<String> {
+    let keys = counted(strays.unrepaired_keys, "key");
+    let what = match &strays.save_error {
+        Some(error) => format!(
+            "{keys} not repaired, because the writes cannot be saved to {error}; move that file \
+             away or make it writable"
+        ),
+        None if strays.unrepaired_keys > 0 => format!(
+            "{keys} not repaired yet; a value that the standby's history lacks needs \
+             --primary-endpoints"
+        ),
+        None if strays.is_comparing => "comparing all keys to find them".to_owned(),
+        None => return None,
+    };
+    Some(format!("stray writes in the standby: {what}"))
 }
 
 /// Why the leader's word does not say that the standby follows.
@@ -362,6 +382,34 @@ mod tests {
         assert!(why.is_some_and(|why| why.contains("needs a snapshot")));
         board.replica.covered.send_replace(RaftIndex(14));
         assert_eq!(Page::of(&board, now).not_in_sync, None);
+    }
+
+    #[test]
+    fn stray_writes_are_out_of_sync_until_they_are_repaired() {
+        let now = Instant::now();
+        let board = board(now);
+        board.proof.send_replace(Some(told(12, 7, now)));
+        let why = |unrepaired_keys, is_comparing, save_error: Option<&str>| {
+            board.replica.strays.send_replace(StrayView {
+                total: 3,
+                unrepaired_keys,
+                is_comparing,
+                save_error: save_error.map(str::to_owned),
+            });
+            Page::of(&board, now).not_in_sync
+        };
+        assert!(
+            why(2, false, None)
+                .unwrap()
+                .contains("2 keys not repaired yet")
+        );
+        assert!(
+            why(2, false, Some("f: full"))
+                .unwrap()
+                .contains("saved to f: full")
+        );
+        assert!(why(0, true, None).unwrap().contains("comparing all keys"));
+        assert_eq!(why(0, false, None), None);
     }
 
     #[test]
