@@ -29,9 +29,8 @@ pub struct OutgoingPrimary {
     pub can_go_on: bool,
 }
 
-/// Opens a standby for the clients of `primary`, unless that does not rest. `after` is the work
-/// that they need not wait for; it reports its own result. `user` is the stream's, if it has a
-/// password.
+/// Opens a standby for the clients of `primary`, unless `resting` fails. `user` is the stream's,
+/// if it has a password.
 ///
 /// # Errors
 /// If the standby refuses, another process goes on with the promotion, or keys are missing that the
@@ -39,11 +38,8 @@ pub struct OutgoingPrimary {
 pub async fn open<S: Standby + Auth + Leases>(
     promoting: &mut Promoting<S>,
     user: Option<&str>,
-    (primary, resting, after): (
-        OutgoingPrimary,
-        impl Future<Output = Result<(), Fatal>>,
-        impl Future<Output = Option<String>>,
-    ),
+    primary: OutgoingPrimary,
+    resting: impl Future<Output = Result<(), Fatal>>,
     steps: &mut Steps<'_>,
 ) -> Result<Opened, Fatal> {
     let user = match user {
@@ -95,9 +91,6 @@ pub async fn open<S: Standby + Auth + Leases>(
         promoting.open().await?;
     }
     steps.done("open for clients".to_owned());
-    if let Some(done) = aloud("raising the raft index", after).await {
-        steps.done(done);
-    }
     if let Some(until) = before_opening
         && let Some(late) = strays::late_step(promoting, &until).await
     {

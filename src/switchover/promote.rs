@@ -279,14 +279,12 @@ pub(super) async fn finish(
     if let Some(raising) = raising.take_if(|_| wants_auth && !has_auth) {
         steps.done(aloud("raising the raft index", raising).await);
     }
-    let clients = (primary, resting, std::future::ready(None));
     let renewing = keep_leases(clusters, promoting.kept());
-    let opened = opening::open(promoting, clusters.user(), clients, &mut steps);
+    let opened = opening::open(promoting, clusters.user(), primary, resting, &mut steps);
     let opened = Box::pin(opened).await?;
     let record = promoting.record().clone();
-    let standby = promoting.standby();
-    let alarms = standby.alarms().await?;
-    let about = standby.about().await?;
+    let alarms = promoting.standby().alarms().await?;
+    let about = promoting.standby().about().await?;
     let is_primary_fenced = promoting.is_primary_fenced().await?;
     let is_open_to_anybody = promoting.close_to_strangers().await?;
     let moving = Box::pin(move_clients(clusters, known, &record.checkpoint, &alarms));

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::suspects::StrayWrite;
 use crate::etcd::base64;
+use crate::text::Escape as _;
 
 /// Nothing is added to a file of this size. It is never rotated: it may have the only copies.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -59,7 +60,7 @@ fn line(write: &StrayWrite, time: &str) -> String {
         "time": time,
         "revision": (write.revision > 0).then_some(write.revision),
         "operation": write.operation(),
-        "key": write.key.escape_ascii().to_string(),
+        "key": write.key.escaped(),
         "key_base64": base64::encode(&write.key),
         "value_base64": write.value.as_deref().map(base64::encode),
         "lease": (write.lease.0 != 0).then(|| format!("{:x}", write.lease.0)),

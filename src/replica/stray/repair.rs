@@ -15,6 +15,7 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Write;
 use crate::pipeline::resolve::PrimaryState;
 use crate::replica::compare::{Difference, KeyMismatch};
+use crate::text::Escape as _;
 
 /// Keys that are repaired at once, while batches wait.
 pub(in crate::replica) const KEYS_PER_REPAIR: usize = 50;
@@ -76,7 +77,7 @@ impl Strays {
     async fn record(&mut self, writes: Vec<StrayWrite>) {
         for write in writes.iter().take(LOGGED_MAX) {
             tracing::error!(
-                key = %write.key.escape_ascii(),
+                key = %write.key.escaped(),
                 operation = write.operation(),
                 revision = write.revision,
                 "stray write: another client changed a replicated key in the standby"

@@ -11,6 +11,7 @@ use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::compare::{Difference, differences};
 use crate::replica::standby::KeyValue;
+use crate::text::Escape as _;
 
 /// A put or delete by another client, or the state that one left.
 #[derive(Clone, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub(in crate::replica) struct StrayWrite {
 
 impl std::fmt::Debug for StrayWrite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (operation, key) = (self.operation(), self.key.escape_ascii());
+        let (operation, key) = (self.operation(), self.key.escaped());
         write!(f, "{operation} \"{key}\" at {}", self.revision)
     }
 }

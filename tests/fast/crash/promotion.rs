@@ -80,7 +80,8 @@ pub(super) async fn promote_after(way: &Way, primary: OutgoingPrimary) -> Result
     open(
         &mut promoting,
         Some(OURS),
-        (primary, ready(Ok(())), ready(None)),
+        primary,
+        ready(Ok(())),
         &mut Steps::new(&mut |_| {}),
     )
     .await

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use etcd_syncer::pipeline::entry::{self, Committed, Entry, Header};
 use etcd_syncer::pipeline::resolve::{
-    Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution,
-    ResolveProblem, Resolved, ResolverSettings, Rules, Value, Values, Version,
+    Change, DigestKey, EntryOutcome, Position, PrimaryState, Resolution, ResolveProblem, Resolved,
+    ResolverSettings, Rules, Value, Values, Version,
 };
 
 use crate::real::histories::picture::{Kv, Picture};
