@@ -146,7 +146,7 @@ pub struct Replica<S> {
     auth: Reconciler,
     milestones: Milestones,
     checks: check::Checks,
-    tending: stray::Tending,
+    tending: Box<stray::Tending>,
     doubts: ttls::Doubts,
     /// Leases that an older release may have left.
     former: Vec<LeaseId>,

@@ -160,16 +160,14 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some(verified) = stop.run_until_cancelled(reading).await.transpose()? else {
             return Ok(None);
         };
-        checkpoint.writer = fastrand::u64(1..);
-        checkpoint.batch = 0;
+        (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
         let key = reserved::checkpoint_key(&options.stream);
         let mut writer = StreamWriter::new(standby, key, contact.guard, shown.trouble.clone());
         // The state that we read is still current: each record of the ledger is written together
         // with the checkpoint, which this transaction compares. It would cost an aligned standby a
         // revision: once it is one, the lock keeps others away until the first batch. The last
         // batch of another process may have come after the first question.
-        let known = writer.written_at().unwrap_or_default();
-        let mut at = known.max(contact.revision);
+        let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
         let is_first = contact.guard == Guard::NothingThere;
         let record = first_record(&contact, &checkpoint);
         if is_first || !checkpoint.is_aligned() || checkpoint.holder.is_none() {
@@ -189,8 +187,9 @@ impl<S: Standby + Leases> Claimable<S> {
         let given = Given::restored(state.auth(), ledger.not_carried());
         let (view, trouble) = (shown.auth.clone(), shown.trouble.clone());
         let auth = Reconciler::new(&options.user, options.access, given, view, trouble);
+        let tending = Tending::new(writer.standby().client(), &options, verified, &shown);
         let mut replica = Replica {
-            tending: Tending::new(writer.standby().client(), &options, verified, &shown),
+            tending: Box::new(tending),
             writer,
             milestones: Milestones::new(checkpoint.revision, at),
             compacted: Revision(checkpoint.compact_revision.0),
@@ -211,11 +210,9 @@ impl<S: Standby + Leases> Claimable<S> {
             shown,
         };
         let detaching = Box::pin(replica.detach_keys());
-        let Some(detached) = stop.run_until_cancelled(detaching).await else {
-            return Ok(None);
-        };
-        detached.map_err(|error| Fatal::new(error.exit(), error))?;
-        Ok(Some(replica))
+        let detached = stop.run_until_cancelled(detaching).await.transpose();
+        let detached = detached.map_err(|error| Fatal::new(error.exit(), error))?;
+        Ok(detached.map(|()| replica))
     }
 }
 

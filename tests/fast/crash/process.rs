@@ -126,7 +126,9 @@ impl<S: Standby + Auth + Leases> Process<S> {
 
     async fn begin_with(standby: S, setup: Setup, options: ReplicaOptions) -> Self {
         let shown = Shown::default();
-        let mut replica = take_with(standby, options, shown.clone()).await.unwrap();
+        let mut replica = Box::pin(take_with(standby, options, shown.clone()))
+            .await
+            .unwrap();
         replica.ledger().set_sizes(setup.sizes);
         Self {
             setup,
@@ -145,7 +147,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         let (durable, seen) = watch::channel(self.checkpoint().index);
         tokio::spawn(feed(entries, self.setup.at_a_time, entries_in, seen));
         let never = CancellationToken::new();
-        let end = self.follow(entries_out, durable, &never).await;
+        let end = Box::pin(self.follow(entries_out, durable, &never)).await;
         assert!(matches!(end, End::Closed), "{end}");
     }
 
