@@ -149,8 +149,8 @@ struct ProcessArgs {
     )]
     snapshot_bytes_max: u64,
 
-    /// How often all keys of the standby are compared with what they should be, and mended if
-    /// somebody else changed them; 0s for never. Values come from --primary-endpoints.
+    /// How often all keys of the standby are compared with what they should be, and repaired if
+    /// they differ; 0s for never. Writes of other clients are noticed within seconds regardless.
     #[arg(
         long,
         env = "ETCD_SYNCER_CHECK_EVERY",

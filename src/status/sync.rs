@@ -443,8 +443,8 @@ mod tests {
         };
         assert_eq!(
             say(None),
-            "yes, by the leader's word only: give --primary-endpoints, and the primary's revision is \
-             compared with the standby's all the time"
+            "yes, by the leader's word only: with --primary-endpoints, and a user who may read the \
+             members' status, the revisions are compared all the time"
         );
         assert_eq!(
             say(Some(told(12, 7, now))),

@@ -164,12 +164,16 @@ const PURE: &[&str] = &[
     "zookeeper/view",
     "zookeeper/walk",
 ];
-const IMPURE: [&str; 7] = [
+const IMPURE: [&str; 11] = [
     "tokio",
     "Instant::now",
-    "SystemTime",
+    "SystemTime::now",
+    ".elapsed()",
     "std::fs",
-    "std::net",
+    "TcpStream",
+    "TcpListener",
+    "UdpSocket",
+    "to_socket_addrs",
     "std::thread",
     "fastrand",
 ];

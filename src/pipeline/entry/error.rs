@@ -32,7 +32,9 @@ pub enum DecodeProblem {
     },
     #[error(
         "its transactions are nested more than {} levels deep, which etcd-syncer cannot evaluate. \
-         Run `etcd-syncer resync` and restart: a snapshot brings the standby past the entry",
+         Stop this process, save a snapshot of the primary, install it with `etcd-syncer replay \
+         --snapshot FILE --primary-cluster-id ID`, and restart. For etcd 3.4 use resync instead, \
+         once the leader has compacted its raft log past the entry",
         DEPTH_MAX / 2
     )]
     TooDeep,

@@ -232,8 +232,8 @@ impl Scene<'_> {
         self.run("etcdctl member remove {us}", &[("{us}", &id)])
             .await?;
         self.clear_alarm().await?;
-        let grant = "etcdctl user grant-role {user} root";
-        self.run(grant, &[("{user}", "syncer")]).await?;
+        let grant = "etcdctl user grant-role {} root";
+        self.run(grant, &[("{}", "syncer")]).await?;
         let syncer = self.client.user_get("syncer").await?;
         ensure!(syncer.roles() == ["root", "syncer"], "{syncer:?}");
         self.client.user_revoke_role("syncer", "root").await?;

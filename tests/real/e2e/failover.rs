@@ -127,7 +127,7 @@ async fn auth_is_disabled_for_the_present_and_never_for_an_old_entry() -> Result
     let primary = Cluster::builder(Version::V3_5).no_fsync();
     let primary = primary.extra_args(["--bcrypt-cost=4"]);
     let standby = Cluster::builder(Version::V3_6).no_fsync();
-    let standby = standby.secured(Login::Certificates);
+    let standby = standby.secured(Login::Passwords);
     let (primary, standby) = tokio::try_join!(primary.start(), standby.start())?;
     let mut client = primary.client().await?;
     client.user_add("early", PASSWORD, None).await?;

@@ -36,8 +36,15 @@ async fn a_transaction_that_is_nested_too_deeply_halts_with_a_remedy_that_works(
     let reason = status["halted"]["reason"].as_str().context("no reason")?;
     ensure!(reason.contains("nested more than 150 levels"), "{reason}");
     syncer.kill()?;
-    paste(reason).await?;
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("primary.db").display().to_string();
+    primary.etcdctl(&["snapshot", "save", &file]).await?;
+    let id = format!("{:x}", primary.cluster_id().await?);
+    let args = ["--snapshot", &file, "--primary-cluster-id", &id];
+    let replayed = command("replay", &standby, &args).await?;
+    ensure!(replayed.status.success(), "{replayed:?}");
     syncer.respawn()?;
+    primary.client().await?.put("after", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await
 }
 

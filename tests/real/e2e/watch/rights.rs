@@ -118,7 +118,7 @@ async fn moves_say_which_users_a_reader_leaves_behind() -> Result<()> {
     ];
     let (_, text) = said("switch", &standby, &args).await?;
     ensure!(text.contains("THIS REMOVES \"app\""), "{text}");
-    let (_, text) = said("promote", &standby, &["--dry-run"]).await?;
+    let (_, text) = said("promote", &standby, &["--dry-run", "--force"]).await?;
     ensure!(text.contains("OPENS WITHOUT AUTH"), "{text}");
     Ok(())
 }
