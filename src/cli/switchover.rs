@@ -249,7 +249,17 @@ fn run(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> 
         confirm("Promote this standby?", "not promoted: nothing was changed")?;
     }
     let presence = runtime.block_on(aloud("contacting the standby", Presence::begin(&options)));
-    let moved = runtime.block_on(Box::pin(execute(args, &options, &known, (kind, course))));
+    let moving = Box::pin(execute(args, &options, &known, (kind, course)));
+    let moved = runtime.block_on(async {
+        if options.handover.on_open.is_none() {
+            return moving.await;
+        }
+        // The hook has a process group of its own, which a signal to this command does not reach.
+        let stop = super::process::stop_on_signals(std::future::ready(()))?;
+        let interrupted = "interrupted, and --on-open was killed if it ran: run this again";
+        let moved = stop.run_until_cancelled(moving).await;
+        moved.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
+    });
     runtime.block_on(presence.end());
     moved
 }

@@ -382,7 +382,7 @@ impl Cluster {
             }
         }
         if self.options.role == Role::STANDBY {
-            text += ". If the standby was promoted, that user was removed: stop this process";
+            text += ". If the standby was promoted, that user was removed";
         }
         text
     }

@@ -84,8 +84,8 @@ impl PromotionPage {
             }
             _ => {}
         }
-        if self.keeps_frozen && self.old_primary != OldPrimaryState::Released {
-            text += "; it is frozen if it accepts writes";
+        if self.keeps_frozen && self.old_primary == OldPrimaryState::Unreachable {
+            text += "; it will be frozen if it returns";
         }
         text
     }

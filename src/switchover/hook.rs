@@ -30,13 +30,13 @@ pub struct HookReport {
     pub seconds: f64,
 }
 
-impl HookReport {
-    pub(super) fn not_run(why: &str) -> Self {
-        Self {
-            exit_code: None,
-            error: Some(format!("was not run: {why}")),
-            output: String::new(),
-            seconds: 0.0,
+/// Kills the command and its children when dropped: at the time limit, or on an interrupt.
+struct RunningGroup(Option<Pid>);
+
+impl Drop for RunningGroup {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.map(|group| kill_process_group(group, Signal::KILL)) {
+            tracing::warn!(%error, "cannot kill the --on-open command");
         }
     }
 }
@@ -90,7 +90,7 @@ async fn execute(
         .stderr(writer)
         .process_group(0)
         .spawn()?;
-    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    let mut group = RunningGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
     let mut reading = std::pin::pin!(read_end(reader, output));
     let mut waiting = std::pin::pin!(timeout(hook.timeout, child.wait()));
     let (ended, is_read) = tokio::select! {
@@ -101,9 +101,9 @@ async fn execute(
             (ended, true)
         }
     };
-    if let (Err(_), Some(group)) = (&ended, group) {
-        kill_process_group(group, Signal::KILL)?;
-    }
+    // A command that has ended may leave processes behind on purpose.
+    group.0 = group.0.filter(|_| ended.is_err());
+    drop(group);
     if !is_read && let Ok(read) = timeout(OUTPUT_ENDS_WITHIN, reading).await {
         read?;
     }
@@ -156,6 +156,18 @@ mod tests {
         let report = run(&hook, &[("FILE", file.display().to_string())]).await;
         assert_eq!(report.exit_code, None);
         assert!(report.error.is_some_and(|error| error.contains("killed")));
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        assert!(!file.exists());
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_command_is_killed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("survived");
+        let variables = [("FILE", file.display().to_string())];
+        let hook = hook("sleep 2; touch \"$FILE\"");
+        let interrupted = timeout(Duration::from_millis(100), run(&hook, &variables));
+        assert!(interrupted.await.is_err());
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         assert!(!file.exists());
     }

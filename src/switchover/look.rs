@@ -8,7 +8,8 @@ use super::survey::Survey;
 use super::{hook, still};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
-use crate::replica::standby::{Etcd, Standby as _};
+use crate::pipeline::freeze;
+use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
 pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
@@ -37,8 +38,16 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         || can_complete(clusters, &known)
         || still::is_being_completed(&mut standby, &clusters.stream).await?;
     check(clusters, &known, will_be_whole)?;
-    if !is_open {
-        check_primary_is_lost(clusters, &known.primary, &mut standby).await?;
+    match is_open {
+        true => check_not_replaced(&mut standby).await?,
+        false => check_primary_is_lost(clusters, &known.primary, &mut standby).await?,
+    }
+    if clusters.handover.fences_primary && known.primary.takes_writes() {
+        let primary = clusters.connect().await?;
+        primary.must_be_root().await.map_err(|error| {
+            let message = format!("{error}; --fence-primary needs a --primary-user with role root");
+            Fatal::new(error.exit, message)
+        })?;
     }
     if known.promotion.is_none() {
         check_emptied(clusters, &known)?;
@@ -47,6 +56,19 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         check_may_compact(&mut standby).await?;
     }
     Ok(known)
+}
+
+/// Fails for a promoted cluster that clients have left again, as when a command is repeated from
+/// the shell's history.
+async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
+    let alarms = standby.alarms().await?;
+    if !alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
+        return Ok(());
+    }
+    let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
+                   froze it: DO NOT CLEAR ITS ALARMS. To move clients to it again, first make it a \
+                   standby with `etcd-syncer switch --back`";
+    Err(Fatal::new(Exit::Failed, message))
 }
 
 /// Newer releases let only role root compact, which a promotion does after the fence.

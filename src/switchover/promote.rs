@@ -1,6 +1,5 @@
 //! `promote`: the primary is lost, and the standby takes its clients.
 
-use etcd_client::AlarmType;
 use futures_util::future::{self, OptionFuture};
 
 use super::access::ElevatedUser;
@@ -16,7 +15,7 @@ use super::steps::{Done, Steps};
 use super::thaw::{must_rest, wait_for_thaw};
 use super::{opening, still, strays, watched};
 use crate::client::aloud;
-use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
@@ -287,7 +286,7 @@ pub(super) async fn finish(
     let about = promoting.standby().about().await?;
     let is_primary_fenced = promoting.is_primary_fenced().await?;
     let is_open_to_anybody = promoting.close_to_strangers().await?;
-    let moving = Box::pin(move_clients(clusters, known, &record.checkpoint, &alarms));
+    let moving = Box::pin(move_clients(clusters, known, &record.checkpoint));
     let raising = aloud("raising the raft index", OptionFuture::from(raising));
     let (on_open, raised) = future::join(moving, Box::pin(raising)).await;
     drop(renewing);
@@ -329,18 +328,13 @@ pub(super) async fn finish(
     })
 }
 
-/// Runs `--on-open`, if it is set. `alarms` are those of the standby.
+/// Runs `--on-open`, if it is set.
 async fn move_clients(
     clusters: &Clusters,
     known: &Assessment,
     checkpoint: &Checkpoint,
-    alarms: &[(MemberId, AlarmType)],
 ) -> Option<HookReport> {
     let on_open = clusters.handover.on_open.as_ref()?;
-    // A command from the shell's history, repeated after the clients were moved back.
-    if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-        return Some(HookReport::not_run("a later switchover froze this cluster"));
-    }
     let kind = match checkpoint.frozen {
         Some(_) => "switchover",
         None => "failover",

@@ -43,6 +43,8 @@ const POLL_WHILE_PROMOTED: Duration = Duration::from_millis(500);
 const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// Each attempt to log in costs the cluster a bcrypt hash.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A command whose signal has expired in a busy standby raises it again within this time.
+const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
 /// `switch --back` has finished when the checkpoint has not changed for this long.
 const REJOINED_AFTER: Duration = Duration::from_secs(10);
 
@@ -263,12 +265,15 @@ impl Process {
     async fn supervise(&self, new: &mut NewPrimary, context: &Context<'_>, first: Records) -> bool {
         let mut records = first;
         let mut unchanged: Option<(Guard, Instant)> = None;
+        let mut command_seen: Option<Instant> = None;
         loop {
+            command_seen = records.has_command.then(Instant::now).or(command_seen);
+            let has_command = command_seen.is_some_and(|at| at.elapsed() < COMMAND_ENDED_AFTER);
             let policy = records.policy;
             context.duties.send_modify(|duties| duties.policy = policy);
             let freezes = policy == Some(GuardPolicy::Freeze) && self.config.primary.is_some();
             context.page.send_modify(|page| page.keeps_frozen = freezes);
-            let is_over = !records.has_command && context.duties.borrow().are_over(Instant::now());
+            let is_over = !has_command && context.duties.borrow().are_over(Instant::now());
             if is_over && self.config.after_promotion == AfterPromotion::Exit {
                 return false;
             }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use etcd_client::{Permission, UserAddOptions};
-use etcd_syncer::pipeline::reserved;
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Permission, UserAddOptions};
+use etcd_syncer::etcd::ids::ClusterId;
+use etcd_syncer::pipeline::{freeze, reserved};
 use serde_json::Value;
 
 use super::old_primary::Pair;
@@ -56,6 +57,13 @@ async fn promote_refuses_while_a_running_instance_hears_the_leader() -> Result<(
 async fn a_forced_promotion_can_freeze_the_living_primary() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
     pair.syncer.kill()?;
+    let mut client = pair.primary.client().await?;
+    client.user_revoke_role(SYNCER, "root").await?;
+    let dry_run = pair.args(&["--force", "--fence-primary", "--dry-run"]);
+    let refused = command("promote", &pair.standby, &dry_run).await?;
+    let said = String::from_utf8(refused.stderr)?;
+    ensure!(said.contains("--fence-primary needs"), "{said}");
+    client.user_grant_role(SYNCER, "root").await?;
     pair.run("promote", &["--force", "--fence-primary"]).await?;
     let written = pair.primary.client().await?.put("a", "", None).await;
     ensure!(written.is_err(), "both clusters accept writes");
@@ -99,6 +107,19 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
         pair.standby.client_endpoints().join(","),
     );
     ensure!(repeated["on_open"]["output"] == expected, "{repeated}");
+
+    // A later switchover away from this cluster makes the same command a mistake.
+    let mut frozen = AlarmOptions::new();
+    frozen.with_member(freeze::member(ClusterId(1), STREAM, 1).0);
+    let mut new = pair.standby.client().await?;
+    new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen))
+        .await?;
+    let stale = command("switch", &pair.standby, &pair.args(&[&config])).await?;
+    let said = String::from_utf8(stale.stderr)?;
+    ensure!(
+        said.contains("DO NOT CLEAR") && stale.stdout.is_empty(),
+        "{said}"
+    );
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use serde_json::Value;
 
@@ -251,7 +251,8 @@ async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
     pair.primary.kill(0)?;
     let pid = pair.syncer.pid();
     let hook = format!("--on-open=sleep 6; grep -q 'State:.[RSD]' /proc/{pid}/status");
-    pair.run("promote", &[&hook]).await?;
+    let promoted = pair.run("promote", &[&hook]).await;
+    promoted.with_context(|| pair.syncer.log().unwrap_or_default())?;
     ensure!(pair.syncer.wait_exit(SOON).await? == Some(18));
     Ok(())
 }

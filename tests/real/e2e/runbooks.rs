@@ -108,7 +108,7 @@ async fn a_lost_primary_by_the_book() -> Result<()> {
     for member in 0..primary.size() {
         primary.kill(member)?;
     }
-    let said = operator.run("etcd-syncer promote").await?;
+    let said = operator.run("etcd-syncer promote --fence-primary").await?;
     ensure!(said.contains("is open for clients"), "{said}");
     ensure!(said.contains("What clients must do"), "{said}");
     check_clients(&standby, seen).await?;
