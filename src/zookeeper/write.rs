@@ -76,10 +76,13 @@ pub(super) async fn write(
         size.ops <= options.batch_ops_max && size.bytes <= options.batch_bytes_max
     });
     parts.reverse();
+    let previous = replica.checkpoint().source.clone();
     while let Some(mut part) = parts.pop() {
-        if parts.is_empty() {
-            replica.checkpoint_mut().source = RecordedSource::ZooKeeper(mark.clone());
-        }
+        // Set for each part: the last one may be refused and split again.
+        replica.checkpoint_mut().source = match parts.is_empty() {
+            true => RecordedSource::ZooKeeper(mark.clone()),
+            false => previous.clone(),
+        };
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         match Box::pin(replica.apply(update(replica, origin, part.clone()))).await {
             Err(replica::CommitError::TooLarge(failure)) => {

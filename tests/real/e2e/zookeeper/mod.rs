@@ -2,6 +2,7 @@
 
 mod copy;
 mod holds;
+mod servers;
 mod shared;
 mod zk2etcd;
 

@@ -1,0 +1,42 @@
+//! Servers with settings other than the defaults.
+
+use anyhow::{Context as _, Result, ensure};
+use etcd_client::GetOptions;
+use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
+use etcd_syncer::pipeline::reserved::checkpoint_key;
+
+use crate::harness::zookeeper::{Kind, ZooKeeper, create, stream, wait_in_sync, wait_keys};
+use crate::harness::{Cluster, STREAM, Version};
+
+#[tokio::test]
+async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> Result<()> {
+    let etcd = Cluster::builder(Version::V3_6)
+        .no_fsync()
+        .extra_args(["--max-request-bytes=100000"]);
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd.start())?;
+    let (mut nodes, data) = (zookeeper.client().await?, "x".repeat(20_000));
+    nodes.add(&["/dubbo"]).await?;
+    nodes
+        .send((0..6).map(|number| create(&format!("/dubbo/{number}"), &data, Kind::Persistent)))
+        .await?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    wait_keys(&etcd, &nodes.tree("/dubbo").await?).await?;
+
+    let mut client = etcd.client().await?;
+    let all = Some(GetOptions::new().with_prefix());
+    let keys = client.get("/dubbo/", all).await?;
+    let created = || keys.kvs().iter().map(|kv| kv.create_revision());
+    let last = created().max().context("no keys")?;
+    ensure!(created().any(|revision| revision < last), "not split");
+    for (revision, is_copied) in [(last - 1, false), (last, true)] {
+        let at = Some(GetOptions::new().with_revision(revision));
+        let stored = client.get(checkpoint_key(STREAM).to_vec(), at).await?;
+        let source = Checkpoint::decode(stored.kvs()[0].value())?.source;
+        ensure!(
+            matches!(&source, RecordedSource::ZooKeeper(mark) if mark.is_copied == is_copied),
+            "at revision {revision}: {source:?}"
+        );
+    }
+    Ok(())
+}
