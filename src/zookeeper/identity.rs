@@ -2,6 +2,9 @@
 //!
 //! ZooKeeper has no cluster id. In its place each prefix has an anchor: the zxid and the time at
 //! which its node was created. `/` has neither, so one of its children stands in.
+//!
+//! One matching anchor identifies the ensemble for a whole session. The other anchors may then come
+//! and go, as container nodes do.
 
 use std::collections::BTreeMap;
 
@@ -37,11 +40,13 @@ pub(super) struct Identity {
     pub(super) is_rewound: bool,
     /// The session began before that zxid.
     is_behind: bool,
-    /// This session has shown all anchors.
+    /// This session is known to be with the ensemble that was copied.
     is_verified: bool,
     /// A stand-in was deleted, and a comparison is to find another.
     pub(super) lost_anchor: bool,
     doubts: BTreeMap<Bytes, Doubt>,
+    /// By prefix: nodes that may become anchors once this session is verified.
+    candidates: BTreeMap<Bytes, Anchor>,
 }
 
 impl Identity {
@@ -51,15 +56,17 @@ impl Identity {
             zxid: mark.zxid,
             is_rewound: mark.is_rewound,
             is_behind: false,
-            is_verified: false,
+            is_verified: mark.anchors.is_empty(),
             lost_anchor: false,
             doubts: BTreeMap::new(),
+            candidates: BTreeMap::new(),
         }
     }
 
     pub(super) fn connected(&mut self, zxid: i64) {
         self.is_behind = zxid < self.zxid;
-        self.is_verified = false;
+        self.is_verified = self.anchors.is_empty();
+        self.candidates.clear();
     }
 
     /// Takes the result of a read; None if the node is missing.
@@ -69,34 +76,50 @@ impl Identity {
             czxid: node.czxid,
             ctime: node.ctime,
         });
-        if let Some(anchor) = self.anchors.iter().find(|anchor| anchor.path == path) {
-            if self.is_verified && !roots.contains(path) && found.as_ref() != Some(anchor) {
-                self.anchors.retain(|anchor| anchor.path != path);
-                self.lost_anchor = true;
-                return;
+        match self.anchors.iter().find(|anchor| anchor.path == path) {
+            Some(anchor) if found.as_ref() == Some(anchor) => {
+                self.doubts.remove(path);
+                return self.verify();
             }
-            match found {
-                Some(found) if found == *anchor => self.doubts.remove(path),
-                Some(_) => self
-                    .doubts
-                    .insert(path.clone(), Doubt::Replaced(path.clone())),
-                None => self
-                    .doubts
-                    .insert(path.clone(), Doubt::Emptied(path.clone())),
-            };
-            return;
+            Some(_) if self.is_verified => {
+                self.anchors.retain(|anchor| anchor.path != path);
+                self.lost_anchor |= !roots.contains(path);
+            }
+            Some(_) => {
+                let doubt = match found {
+                    Some(_) => Doubt::Replaced(path.clone()),
+                    None => Doubt::Emptied(path.clone()),
+                };
+                self.doubts.insert(path.clone(), doubt);
+            }
+            None => {}
         }
+        self.candidates.retain(|_, anchor| anchor.path != path);
         let is_top = || !path.iter().skip(1).any(|byte| *byte == b'/');
-        let lacks_anchor = |root: &Bytes| {
-            (root == path || (root == "/" && is_top()))
-                && !self
-                    .anchors
-                    .iter()
-                    .any(|it| path::is_within(root, &it.path))
-        };
+        let root = roots
+            .iter()
+            .find(|root| *root == path || (*root == "/" && is_top()));
         let is_lasting = node.is_some_and(|node| node.czxid != 0 && !node.is_ephemeral);
-        if is_lasting && self.doubts.is_empty() && roots.iter().any(lacks_anchor) {
-            self.anchors.extend(found);
+        if let Some((root, found)) = root.zip(found).filter(|_| is_lasting) {
+            self.candidates.entry(root.clone()).or_insert(found);
+        }
+        if self.is_verified {
+            self.verify();
+        }
+    }
+
+    /// Accepts this session's ensemble: replaces the anchors that it no longer has.
+    fn verify(&mut self) {
+        self.is_verified = true;
+        for path in std::mem::take(&mut self.doubts).into_keys() {
+            self.anchors.retain(|anchor| anchor.path != path);
+            self.lost_anchor = true;
+        }
+        for (root, candidate) in std::mem::take(&mut self.candidates) {
+            let mut anchors = self.anchors.iter();
+            if !anchors.any(|anchor| path::is_within(&root, &anchor.path)) {
+                self.anchors.push(candidate);
+            }
         }
     }
 
@@ -104,8 +127,8 @@ impl Identity {
     pub(super) fn settle(&mut self, zxid: i64, has_missing_nodes: bool) {
         if self.doubts.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
-            (self.is_behind, self.is_verified) = (false, true);
-            self.zxid = zxid;
+            (self.is_behind, self.zxid) = (false, zxid);
+            self.verify();
         }
     }
 
@@ -118,6 +141,53 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Plays one session that reads these prefixes with their czxid, or finds them missing.
+    fn session(identity: &mut Identity, reads: &[(&'static str, Option<i64>)]) -> Option<Doubt> {
+        identity.connected(9);
+        for (path, czxid) in reads {
+            let node = czxid.map(|czxid| Znode {
+                czxid,
+                ..Znode::default()
+            });
+            identity.observe(&["/a".into(), "/b".into()], &(*path).into(), node.as_ref());
+        }
+        identity.settle(9, false);
+        identity.doubt()
+    }
+
+    #[test]
+    fn a_prefix_may_be_recreated_within_a_session() {
+        let identity = &mut Identity::new(&Mark::default());
+        let recreated = [("/a", Some(1)), ("/a", None), ("/a", Some(2))];
+        assert_eq!(session(identity, &recreated), None);
+        assert_eq!(session(identity, &[("/a", Some(2))]), None);
+        let replaced = Some(Doubt::Replaced("/a".into()));
+        assert_eq!(session(identity, &[("/a", Some(1))]), replaced);
+    }
+
+    #[test]
+    fn one_prefix_vouches_for_another_between_sessions() {
+        let identity = &mut Identity::new(&Mark::default());
+        for reads in [
+            [("/a", Some(1)), ("/b", Some(2))],
+            [("/b", Some(3)), ("/a", Some(1))],
+            [("/a", None), ("/b", Some(3))],
+        ] {
+            assert_eq!(session(identity, &reads), None, "{reads:?}");
+        }
+    }
+
+    #[test]
+    fn another_ensemble_cannot_vouch_for_itself() {
+        let identity = &mut Identity::new(&Mark::default());
+        assert_eq!(session(identity, &[("/a", None), ("/b", Some(2))]), None);
+        for _ in 0..2 {
+            let other = [("/a", Some(7)), ("/b", Some(8)), ("/a", Some(7))];
+            let replaced = Some(Doubt::Replaced("/b".into()));
+            assert_eq!(session(identity, &other), replaced);
+        }
+    }
 
     #[test]
     fn a_stand_in_for_the_root_may_be_deleted_but_not_between_sessions() {

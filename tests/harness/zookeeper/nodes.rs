@@ -15,10 +15,17 @@ const ANY_VERSION: i32 = -1;
 pub enum Kind {
     Persistent = 0,
     Ephemeral = 1,
+    /// The server deletes it when its last child is gone.
+    Container = 4,
 }
 
 pub fn create(path: &str, data: &str, kind: Kind) -> Request {
-    let node = Request::new(1)
+    let op = if matches!(kind, Kind::Container) {
+        19
+    } else {
+        1
+    };
+    let node = Request::new(op)
         .bytes(path.as_bytes())
         .bytes(data.as_bytes());
     node.int(1)

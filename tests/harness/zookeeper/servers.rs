@@ -91,6 +91,7 @@ impl ZooKeeper {
         server
             .args([
                 "-Dzookeeper.jmx.log4j.disable=true",
+                "-Dznode.container.checkIntervalMs=500",
                 "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             ])
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")

@@ -4,9 +4,12 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
 use etcd_syncer::pipeline::reserved::checkpoint_key;
+use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome};
 
-use crate::harness::zookeeper::{Kind, ZooKeeper, create, stream, wait_in_sync, wait_keys};
-use crate::harness::{Cluster, STREAM, Version};
+use crate::harness::zookeeper::{
+    Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys,
+};
+use crate::harness::{Cluster, STREAM, Version, eventually};
 
 #[tokio::test]
 async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> Result<()> {
@@ -39,4 +42,43 @@ async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> R
         );
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_container_as_prefix_may_come_and_go() -> Result<()> {
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
+    let mut nodes = zookeeper.client().await?;
+    let job = || {
+        [("/jobs", Kind::Container), ("/jobs/one", Kind::Persistent)]
+            .map(|(path, kind)| create(path, "", kind))
+    };
+    nodes.add(&["/dubbo", "/dubbo/a", "/dubbo/b"]).await?;
+    nodes.send(job()).await?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?
+        .args(["--zookeeper-prefix=/dubbo,/jobs"])
+        .spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    nodes.send([delete("/jobs/one")]).await?;
+    wait_keys(&etcd, &nodes.tree("/dubbo").await?).await?;
+    nodes
+        .send(job().into_iter().chain([delete("/dubbo/a")]))
+        .await?;
+    let mut tree = nodes.tree("/dubbo").await?;
+    tree.extend(nodes.tree("/jobs").await?);
+    wait_keys(&etcd, &tree).await?;
+
+    syncer.kill()?;
+    nodes.send([delete("/jobs/one")]).await?;
+    eventually("the container is gone", PATIENCE, async || {
+        ensure!(nodes.read(Aspect::Data, "/jobs").await? == ReadOutcome::Missing);
+        Ok(())
+    })
+    .await?;
+    nodes
+        .send(job().into_iter().chain([delete("/dubbo/b")]))
+        .await?;
+    syncer.respawn()?;
+    tree.remove("/dubbo/b");
+    wait_keys(&etcd, &tree).await?;
+    wait_in_sync(&mut syncer).await.map(drop)
 }
