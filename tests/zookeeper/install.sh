@@ -3,7 +3,7 @@
 # Puts the jars of ZooKeeper servers, or of Dubbo, into the cache that also holds etcd, and prints
 # the folder of each. Needs Maven.
 #
-#   tests/zookeeper/install.sh [3.4|3.5|3.6|3.8|3.9|dubbo]...
+#   tests/zookeeper/install.sh [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]...
 #
 # Without arguments: 3.4 and 3.9, which `make test` runs.
 set -euo pipefail
@@ -14,6 +14,7 @@ cache="${ETCD_SYNCER_TEST_CACHE:-${XDG_CACHE_HOME:-${HOME:?HOME is not set}/.cac
 install() {
   local pom="$here/pom.xml" release folder
   case "$1" in
+    3.4.5) release=3.4.5 pom="$here/pom-3.4.5.xml" ;;
     3.4) release=3.4.14 ;;
     3.5) release=3.5.10 ;;
     3.6) release=3.6.4 ;;
@@ -21,7 +22,7 @@ install() {
     3.9) release=3.9.3 ;;
     dubbo) release=2.7.23 pom="$here/dubbo/pom.xml" ;;
     *)
-      echo "usage: $0 [3.4|3.5|3.6|3.8|3.9|dubbo]..." >&2
+      echo "usage: $0 [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]..." >&2
       exit 64
       ;;
   esac

@@ -28,6 +28,8 @@ const AUTH_XID: i32 = -4;
 
 const PERSISTENT_RECURSIVE: i32 = 1;
 
+/// Also the response to a request that fails with an exception.
+pub const MARSHALLING_ERROR: i32 = -5;
 pub const UNIMPLEMENTED: i32 = -6;
 pub const NO_NODE: i32 = -101;
 pub const NO_AUTH: i32 = -102;

@@ -7,17 +7,22 @@
 pub mod codec;
 mod connection;
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use tokio::time::timeout;
 
 pub use connection::{Connection, Disconnect};
 
 use super::path;
 use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
-use codec::{Read, ReadOutcome, Request, UNIMPLEMENTED};
+use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// Reads in one request. The server holds several copies of a reply while it builds it.
 const MULTI_READ_MAX: usize = 8;
+/// Servers before 3.4.6 never respond to a request that they do not know.
+const ADD_WATCH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How to reach an ensemble.
 #[derive(Clone, Debug)]
@@ -35,7 +40,7 @@ pub enum Watches {
     /// 3.6 and later: one watch for a whole tree. These servers also have `multiRead`.
     #[default]
     Recursive,
-    /// 3.4 and 3.5: each read sets a watch that fires once.
+    /// 3.4, 3.5, and servers with `WatchManagerOptimized`: each read sets a watch that fires once.
     OneShot,
 }
 
@@ -92,13 +97,16 @@ impl Ensemble {
         };
         for root in roots {
             let request = Request::add_watch(&path::absolute(&self.chroot, root));
-            let reply = session.connection.call(request).await?;
-            if reply.code == UNIMPLEMENTED {
+            let reply = timeout(ADD_WATCH_TIMEOUT, session.connection.call(request)).await;
+            let reply = reply.ok().transpose()?;
+            let Some(reply) =
+                reply.filter(|it| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&it.code))
+            else {
                 // A server may hang up after a request that it does not know.
                 session.connection = self.log_in(server, zxid).await?;
                 session.watches = Watches::OneShot;
                 break;
-            }
+            };
             reply.success()?;
         }
         session.sync().await?;

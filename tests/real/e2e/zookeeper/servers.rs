@@ -9,7 +9,7 @@ use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome};
 use crate::harness::zookeeper::{
     Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys,
 };
-use crate::harness::{Cluster, STREAM, Version, eventually};
+use crate::harness::{Cluster, STREAM, Version, cases, eventually};
 
 #[tokio::test]
 async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> Result<()> {
@@ -81,4 +81,22 @@ async fn a_container_as_prefix_may_come_and_go() -> Result<()> {
     tree.remove("/dubbo/b");
     wait_keys(&etcd, &tree).await?;
     wait_in_sync(&mut syncer).await.map(drop)
+}
+
+#[tokio::test]
+async fn servers_that_fail_or_ignore_a_recursive_watch_are_followed() -> Result<()> {
+    let optimized = "watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized";
+    for (release, settings) in cases(&[("3.9", optimized), ("3.4.5", "")]) {
+        let zookeeper = ZooKeeper::start_with(release, 1, settings);
+        let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
+        let mut nodes = zookeeper.client().await?;
+        nodes.add(&["/dubbo", "/dubbo/a", "/dubbo/a/old"]).await?;
+        let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+        let status = wait_in_sync(&mut syncer).await?.to_string();
+        ensure!(status.contains("one-shot"), "{status}");
+        nodes.add(&["/dubbo/a/new"]).await?;
+        nodes.send([delete("/dubbo/a/old")]).await?;
+        wait_keys(&etcd, &nodes.tree("/dubbo").await?).await?;
+    }
+    Ok(())
 }
