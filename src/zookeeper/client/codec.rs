@@ -39,8 +39,11 @@ pub const NO_AUTH: i32 = -102;
 pub enum BadResponse {
     #[error("not a ZooKeeper response; name the client port, usually 2181")]
     Malformed,
-    #[error("the server requires a SASL login, which is not supported")]
-    NeedsSasl,
+    #[error(
+        "the server requires a login: set --zookeeper-user and --zookeeper-password-file if it \
+         accepts the digest scheme; SASL is not supported"
+    )]
+    NeedsLogin,
     #[error("the server denies access; check --zookeeper-user and its password")]
     Denied,
     #[error("the server responds with error {0}")]
@@ -50,7 +53,7 @@ pub enum BadResponse {
 impl BadResponse {
     fn of(code: i32) -> Self {
         match code {
-            -124 => Self::NeedsSasl,
+            -124 => Self::NeedsLogin,
             NO_AUTH | -115 => Self::Denied,
             _ => Self::Code(code),
         }

@@ -7,7 +7,7 @@ use etcd_syncer::pipeline::reserved::checkpoint_key;
 use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome};
 
 use crate::harness::zookeeper::{
-    Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys,
+    Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
 };
 use crate::harness::{Cluster, STREAM, Version, cases, eventually};
 
@@ -99,4 +99,15 @@ async fn servers_that_fail_or_ignore_a_recursive_watch_are_followed() -> Result<
         wait_keys(&etcd, &nodes.tree("/dubbo").await?).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
+    let settings = "enforce.auth.enabled=true\nenforce.auth.schemes=digest";
+    let zookeeper = ZooKeeper::start_with("3.9", 1, settings);
+    let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
+    wait_reason(&mut syncer, "requires a login: set --zookeeper-user")
+        .await
+        .map(drop)
 }
