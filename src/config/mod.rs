@@ -367,6 +367,7 @@ impl RunArgs {
                 &for_etcd,
                 &mut replica.scope,
                 min_version,
+                process.receive_bytes_max,
             )?)
         } else if is_watch {
             self.watching

@@ -17,6 +17,8 @@ use crate::zookeeper::client::Ensemble;
 use crate::zookeeper::{ZooKeeperSettings, path};
 
 const PORT: u16 = 2181;
+/// For `check`, which has no --receive-bytes-max.
+const FRAME_BYTES_MAX: usize = 1 << 30;
 /// ZooKeeper's own nodes.
 const INTERNAL: &[u8] = b"/zookeeper";
 
@@ -110,6 +112,7 @@ impl ZooKeeperArgs {
         for_etcd: &[(&'static str, bool)],
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
+        receive_bytes_max: usize,
     ) -> Result<ZooKeeperSettings, ConfigError> {
         if let Some((option, _)) = for_etcd.iter().find(|(_, is_given)| *is_given) {
             return Err(ConfigError::NotForZooKeeper(
@@ -140,7 +143,8 @@ impl ZooKeeperArgs {
                 return Err(ConfigError::NotForZooKeeper(option, remedy));
             }
         }
-        let ensemble = self.ensemble.check(min_version)?;
+        let mut ensemble = self.ensemble.check(min_version)?;
+        ensemble.frame_bytes_max = receive_bytes_max;
         *scope = Arc::new(self.ensemble.scope(&ensemble.chroot)?);
         Ok(ZooKeeperSettings {
             ensemble,
@@ -185,6 +189,7 @@ impl EnsembleArgs {
             chroot,
             tls,
             login,
+            frame_bytes_max: FRAME_BYTES_MAX,
         })
     }
 

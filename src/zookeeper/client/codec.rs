@@ -28,6 +28,8 @@ const AUTH_XID: i32 = -4;
 
 const PERSISTENT_RECURSIVE: i32 = 1;
 
+pub(super) const HANDSHAKE_BYTES_MAX: usize = 256;
+
 /// Also the response to a request that fails with an exception.
 pub const MARSHALLING_ERROR: i32 = -5;
 pub const UNIMPLEMENTED: i32 = -6;
@@ -46,6 +48,8 @@ pub enum BadResponse {
     NeedsLogin,
     #[error("the server denies access; check --zookeeper-user and its password")]
     Denied,
+    #[error("a response has {0} bytes, more than --receive-bytes-max")]
+    TooLarge(usize),
     #[error("the server responds with error {0}")]
     Code(i32),
 }
@@ -183,9 +187,15 @@ pub(super) fn frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<By
     let Some(head) = buffer.first_chunk() else {
         return Ok(None);
     };
-    let size = usize::try_from(i32::from_be_bytes(*head)).ok();
-    let size = size.filter(|size| *size <= bytes_max);
-    let end = 4 + size.ok_or(BadResponse::Malformed)?;
+    let size = usize::try_from(i32::from_be_bytes(*head)).map_err(|_| BadResponse::Malformed)?;
+    if size > bytes_max {
+        return Err(match bytes_max > HANDSHAKE_BYTES_MAX {
+            true => BadResponse::TooLarge(size),
+            // Another protocol, whose first bytes are no length.
+            false => BadResponse::Malformed,
+        });
+    }
+    let end = 4 + size;
     Ok((buffer.len() >= end).then(|| buffer.split_to(end).freeze().slice(4..)))
 }
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::codec::{self, BadResponse, Incoming, Read, Reply, Request};
+use super::codec::{self, BadResponse, HANDSHAKE_BYTES_MAX, Incoming, Read, Reply, Request};
 use crate::tls::{ConnectionError, Stream, Target, Tls};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,9 +22,6 @@ const PING_EVERY: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-const HANDSHAKE_BYTES_MAX: usize = 256;
-/// The largest read, if each node has the 1 MiB that servers allow by default.
-const FRAME_BYTES_MAX: usize = 1 << 30;
 const EVENT_BYTES_MAX: usize = 64 << 20;
 /// Memory of an event beside its path.
 const EVENT_BYTES: usize = 64;
@@ -79,7 +76,12 @@ pub struct Connection {
 
 impl Connection {
     /// Opens a new session, unless the server is behind `zxid`.
-    pub async fn open(server: &Target, tls: Option<&Tls>, zxid: i64) -> Result<Self, Disconnect> {
+    pub async fn open(
+        server: &Target,
+        tls: Option<&Tls>,
+        zxid: i64,
+        frame_bytes_max: usize,
+    ) -> Result<Self, Disconnect> {
         let mut buffer = BytesMut::new();
         let handshake = Box::pin(async {
             let mut stream = Stream::connect(server, tls, None).await?;
@@ -95,7 +97,7 @@ impl Connection {
         tokio::spawn(async move {
             let (reader, writer) = tokio::io::split(stream);
             let sending = send_all(writer, outgoing, PING_EVERY.min(granted / 3));
-            let receiving = receive_all(reader, buffer, &incoming, &collected);
+            let receiving = receive_all(reader, buffer, frame_bytes_max, &incoming, &collected);
             if let Err(reason) = tokio::try_join!(sending, receiving) {
                 let _dropped = incoming.send(Err(reason));
             }
@@ -184,11 +186,12 @@ async fn send_all(
 async fn receive_all(
     mut reader: impl AsyncRead + Unpin,
     mut buffer: BytesMut,
+    frame_bytes_max: usize,
     replies: &Replies,
     events: &watch::Sender<Events>,
 ) -> Result<(), Disconnect> {
     loop {
-        match Incoming::decode(next_frame(&mut reader, &mut buffer, FRAME_BYTES_MAX).await?)? {
+        match Incoming::decode(next_frame(&mut reader, &mut buffer, frame_bytes_max).await?)? {
             Incoming::Pong => {}
             Incoming::Reply(reply) => replies.send(Ok(reply)).map_err(|_| Disconnect::Closed)?,
             Incoming::Event(_) if events.borrow().bytes > EVENT_BYTES_MAX => {

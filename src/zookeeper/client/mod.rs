@@ -32,6 +32,8 @@ pub struct Ensemble {
     pub chroot: Bytes,
     pub tls: Option<Tls>,
     pub login: Option<Credentials>,
+    /// A larger response ends the connection before it is read.
+    pub frame_bytes_max: usize,
 }
 
 /// How a server reports changes.
@@ -75,7 +77,8 @@ impl Ensemble {
     }
 
     async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {
-        let mut connection = Connection::open(server, self.tls.as_ref(), zxid).await?;
+        let mut connection =
+            Connection::open(server, self.tls.as_ref(), zxid, self.frame_bytes_max).await?;
         if let Some(user) = &self.login {
             connection.call(Request::login(user)).await?.success()?;
         }

@@ -75,7 +75,7 @@ impl Nodes {
         eventually("ZooKeeper grants a session", PATIENCE, async || {
             let address = fastrand::choice(addresses).context("no server")?;
             let server = Target::parse(&format!("http://{address}"))?;
-            Ok(Self(Connection::open(&server, None, 0).await?))
+            Ok(Self(Connection::open(&server, None, 0, usize::MAX).await?))
         })
         .await
     }

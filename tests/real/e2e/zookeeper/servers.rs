@@ -111,3 +111,28 @@ async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
         .await
         .map(drop)
 }
+
+#[tokio::test]
+async fn a_response_above_the_limit_is_refused() -> Result<()> {
+    let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
+    let (mut nodes, name) = (zookeeper.client().await?, "x".repeat(1_000_000));
+    nodes.add(&["/dubbo"]).await?;
+    let children = (0..17).map(|number| format!("/dubbo/{number}{name}"));
+    nodes
+        .send(children.map(|path| create(&path, "", Kind::Persistent)))
+        .await?;
+    let mut syncer = stream(&zookeeper.connect_string(), &etcd)?
+        .args([format!("--receive-bytes-max={}", 16 << 20)])
+        .spawn()?;
+    eventually("the list is refused", PATIENCE, async || {
+        ensure!(
+            syncer
+                .log()?
+                .contains("bytes, more than --receive-bytes-max")
+        );
+        Ok(())
+    })
+    .await?;
+    ensure!(!syncer.status().await?["not_in_sync"].is_null());
+    syncer.kill()
+}
