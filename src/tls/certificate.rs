@@ -81,6 +81,19 @@ impl Certificate {
             })
     }
 
+    /// Whether it has no hosts, and its common name matches this one.
+    pub(super) fn is_only_named(&self, host: &str) -> bool {
+        let Some(name) = self.common_name.clone().filter(|_| self.hosts.is_empty()) else {
+            return false;
+        };
+        let hosts = vec![name.parse().map_or(Host::Name(name), Host::Address)];
+        Self {
+            hosts,
+            ..self.clone()
+        }
+        .is_for(host)
+    }
+
     /// Expiry warnings start a tenth of the lifetime ahead, two weeks at most.
     pub(super) fn warn_from(&self) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.not_before);

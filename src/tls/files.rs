@@ -281,6 +281,7 @@ fn trust(
         revoked,
         allowed_names: settings.allowed_names.clone(),
         allowed_hosts: settings.allowed_hosts.clone(),
+        accepts_common_name: settings.link == Link::ZooKeeper,
     })
 }
 

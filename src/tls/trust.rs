@@ -23,6 +23,8 @@ pub(super) struct Trust {
     pub(super) revoked: Revoked,
     pub(super) allowed_names: Vec<String>,
     pub(super) allowed_hosts: Vec<String>,
+    /// A server certificate without hosts is valid for its common name, as in ZooKeeper's client.
+    pub(super) accepts_common_name: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,8 +67,15 @@ impl Trust {
             now,
         };
         x509::verify(leaf, intermediates, &rules)?;
+        // Name constraints are not applied to a common name, so it must not get around them.
+        let by_common_name = self.accepts_common_name
+            && !roots
+                .iter()
+                .chain(intermediates)
+                .any(Parsed::constrains_names);
         if let Presenter::Server(host) = presenter
             && !leaf.summary.is_for(&host.to_str())
+            && !(by_common_name && leaf.summary.is_only_named(&host.to_str()))
         {
             return Err(Fault::WrongHost {
                 wanted: host.to_str().into_owned(),

@@ -83,6 +83,10 @@ impl<'a> Parsed<'a> {
         })
     }
 
+    pub(in crate::tls) fn constrains_names(&self) -> bool {
+        !(self.extensions.permitted_names.is_empty() && self.extensions.excluded_names.is_empty())
+    }
+
     pub(super) fn names_as_issuer(&self, issuer: &Self) -> bool {
         self.x509.issuer.as_raw() == issuer.x509.subject.as_raw()
     }

@@ -1,5 +1,7 @@
 //! Servers with settings other than the defaults.
 
+use std::process::Command;
+
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer::ledger::checkpoint::{Checkpoint, RecordedSource};
@@ -9,7 +11,7 @@ use etcd_syncer::zookeeper::client::codec::{Aspect, ReadOutcome};
 use crate::harness::zookeeper::{
     Kind, PATIENCE, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
 };
-use crate::harness::{Cluster, STREAM, Version, cases, eventually};
+use crate::harness::{Cluster, STREAM, Version, cases, eventually, free_port};
 
 #[tokio::test]
 async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> Result<()> {
@@ -135,4 +137,37 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
     .await?;
     ensure!(!syncer.status().await?["not_in_sync"].is_null());
     syncer.kill()
+}
+
+/// The certificate is made as in ZooKeeper's administrator's guide.
+#[tokio::test]
+async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Result<()> {
+    let (folder, port) = (tempfile::tempdir()?, free_port()?);
+    for action in [
+        "-genkeypair -keyalg RSA -keysize 2048 -dname cn=zk.test -keypass secret",
+        "-exportcert -rfc -file ca.pem",
+    ] {
+        let made = Command::new("keytool")
+            .args(action.split(' '))
+            .args("-alias zk -keystore store.jks -storepass secret -storetype JKS".split(' '))
+            .current_dir(&folder)
+            .output()?;
+        ensure!(made.status.success(), "{made:?}");
+    }
+    let settings = format!(
+        "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none\n\
+         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
+         ssl.keyStore.password=secret\nssl.keyStore.location={}",
+        folder.path().join("store.jks").display()
+    );
+    let zookeeper = ZooKeeper::start_with("3.9", 1, &settings);
+    let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
+    zookeeper.client().await?.add(&["/dubbo"]).await?;
+    let mut syncer = stream(&format!("127.0.0.1:{port}"), &etcd)?
+        .env("ETCD_SYNCER_ZOOKEEPER_CACERT", folder.path().join("ca.pem"))
+        .args(["--zookeeper-server-name=zk.test"])
+        .spawn()?;
+    wait_in_sync(&mut syncer).await?;
+    syncer.respawn_with(["--zookeeper-server-name=other.test"])?;
+    wait_reason(&mut syncer, "other.test").await.map(drop)
 }
