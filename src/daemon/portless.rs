@@ -70,9 +70,15 @@ impl Process {
                 never = self.note_held() => match never {},
             };
             tracing::warn!(reason = %lost, "the lock has expired, taking it again");
-            lock.regain().await;
-            if self.has_successor(lock).await {
-                return lost;
+            loop {
+                let is_ours = lock.try_regain().await;
+                if self.has_successor(lock).await {
+                    return lost;
+                }
+                if is_ours {
+                    break;
+                }
+                sleep(LOOK_EVERY).await;
             }
             tracing::info!("the lock is ours again");
         }

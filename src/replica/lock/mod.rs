@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::claim::{ContactError, Patience, failed, unless_promoted};
 use super::commit::unix_now;
-use super::standby::{Failure, Leases, Standby};
+use super::standby::{Etcd, Failure, Leases, Standby};
 use crate::etcd::ids::LeaseId;
 use crate::exit::Fatal;
 use crate::ledger::checkpoint::Holder;
 use others::Others;
-use state::{HeldLock, Line, Next};
+use state::{HeldLock, Line, Next, is_unattended};
 
 pub use state::{Lost, lease_of, thaw_of};
 
@@ -221,6 +221,42 @@ impl<S: Standby + Leases> Lock<S> {
         {
             tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
         }
+    }
+}
+
+impl Lock<Etcd> {
+    /// One attempt to take a lost lock again where other replicas may exist. All use one lease id,
+    /// so a lease that still exists is renewed only if no other replica is renewing it.
+    pub async fn try_regain(&mut self) -> bool {
+        let (ttl, sent, lease) = (self.held.ttl(), Instant::now(), self.lease);
+        let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
+        let standby = self.standby.cluster();
+        let taking = async {
+            match standby.remaining_ttls(&[lease]).await?.pop().flatten() {
+                Some(left) if is_unattended(left.seconds, left.granted) => {
+                    Ok(standby.renew(&[lease]).await?.iter().any(Option::is_some))
+                }
+                Some(_) => Ok(false),
+                None => match standby.grant(&[(lease, seconds)]).await.pop() {
+                    Some(Ok(())) => Ok(true),
+                    Some(Err(Failure::Already(_))) | None => Ok(false),
+                    Some(Err(failure)) => Err(failure),
+                },
+            }
+        };
+        let taken = timeout_at((sent + ttl).into(), Box::pin(taking)).await;
+        match taken.unwrap_or_else(|late| Err(Failure::Unknown(late.to_string()))) {
+            Ok(true) => {
+                self.held = HeldLock::new(sent, ttl);
+                return true;
+            }
+            Ok(false) => {}
+            Err(failure) => {
+                tracing::debug!(error = %failure, "cannot take the lock again, retrying");
+                self.standby.try_another_endpoint();
+            }
+        }
+        false
     }
 }
 

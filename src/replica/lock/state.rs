@@ -22,6 +22,12 @@ pub fn thaw_of(stream: &str) -> LeaseId {
     lease_of(&format!("{stream}\0thaw"))
 }
 
+/// Whether a lock with so many whole seconds left has missed its renewal. A holder renews it after
+/// a third of its TTL, so it never has less than half left.
+pub(super) fn is_unattended(seconds_left: i64, ttl: i64) -> bool {
+    seconds_left < ttl / 2
+}
+
 /// A lock that is ours. Other replicas may have it one TTL after its last renewal; as all use one
 /// id, the standby would then renew theirs for us.
 #[derive(Clone, Copy, Debug)]
@@ -186,6 +192,14 @@ mod tests {
         assert_eq!(held.renewed(at(3), at(4), None).unwrap_err(), Lost::Ended);
         let late = held.renewed(at(6), at(8), Some(TTL)).unwrap_err();
         assert_eq!(late, Lost::Late(TTL), "it may be another's");
+    }
+
+    #[test]
+    fn a_lock_that_is_renewed_in_time_is_never_unattended() {
+        for ttl in 2..100 {
+            assert!(!is_unattended(ttl * 2 / 3, ttl), "{ttl}");
+            assert!(is_unattended(0, ttl), "{ttl}");
+        }
     }
 
     fn written(writer: u64, replica: Option<u64>) -> Checkpoint {

@@ -1,6 +1,7 @@
 //! `run --source watch`: following, coming back, and changing the source.
 
 mod caveats;
+mod instances;
 mod remains;
 mod rights;
 mod verbs;
