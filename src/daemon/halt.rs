@@ -9,13 +9,22 @@ use super::promoted::check_as_promoted_user;
 use super::turn::Turn;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::replica::standby::Etcd;
-use crate::replica::{ContactError, Replica, resync};
+use crate::replica::{ContactError, Replica, resync, state_file};
 use crate::status::Phase;
 
 /// How long a halt may wait for the standby to say whose the stream is.
 const FENCE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Turn {
+    /// Writes --dump-state. A failure is logged here, since a halt takes precedence over it.
+    pub(super) fn dump_state(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
+        let Some(path) = &self.config.dump_state else {
+            return Ok(());
+        };
+        state_file::write(path, replica.state())
+            .inspect_err(|error| tracing::error!(%error, "cannot dump the state"))
+    }
+
     /// The real cause of a halt, if another process took the stream or the standby was promoted.
     pub(super) async fn superseded(
         &self,

@@ -80,6 +80,7 @@ impl App {
             judge,
             capture: None,
             found_new_history: false,
+            dump_failure: None,
         };
         self.transport
             .join(found.identity, found.members, found.versions);

@@ -21,7 +21,7 @@ use crate::pipeline::resolve::UnknownVersion;
 use crate::pipeline::{CommittedEntry, Judge};
 use crate::replay::capture::Capture;
 use crate::replica::standby::Etcd;
-use crate::replica::{self, Replica, state_file};
+use crate::replica::{self, Replica};
 use crate::status::{Phase, TOLD_AFTER};
 
 /// The values that stay the same for the life of the process.
@@ -32,6 +32,8 @@ pub(super) struct StreamContext {
     pub(super) capture: Option<Capture>,
     /// A snapshot showed that the primary has another history than the standby.
     pub(super) found_new_history: bool,
+    /// Why --dump-state was not written. It ends the process only if nothing has halted.
+    pub(super) dump_failure: Option<Fatal>,
 }
 
 /// Time between two looks at whether a leader waits for the standby.
@@ -71,7 +73,7 @@ impl App {
         let end = learner.await.map_err(|_| panicked())?;
         let Some(halt) = halt.or_else(|| end.halt()) else {
             tracing::info!(index = %replica.checkpoint().index, "stopped replicating");
-            return Ok(Exit::Ok);
+            return session.dump_failure.take().map_or(Ok(Exit::Ok), Err);
         };
         if let Some(why) = self.turn.superseded(&mut replica, &halt).await {
             return Ok(self.halted(why).await);
@@ -204,9 +206,7 @@ impl App {
         if let (replica::End::Closed, Some(delivery)) = (&end, delivery) {
             return Ok(Continue(delivery));
         }
-        if let Some(path) = &self.turn.config.dump_state {
-            state_file::write(path, replica.state())?;
-        }
+        session.dump_failure = self.turn.dump_state(replica).err();
         Ok(Break(end.halt().or(differs)))
     }
 

@@ -21,7 +21,7 @@ use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{self, Judge};
 use crate::replica::standby::Etcd;
-use crate::replica::{End, Input, Replica, Revisions, state_file};
+use crate::replica::{End, Input, Replica, Revisions};
 use crate::status::Phase;
 use crate::watch::{Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target};
 
@@ -71,11 +71,9 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             never = Box::pin(turn.answer_promotions()) => match never {},
             never = Box::pin(turn.signal_leader_contact()) => match never {},
         };
-        if let Some(path) = &turn.config.dump_state {
-            state_file::write(path, replica.state())?;
-        }
+        let dumped = turn.dump_state(&replica);
         let halt = match &ending {
-            Ending::Stopped => return Ok(Exit::Ok),
+            Ending::Stopped => return dumped.map(|()| Exit::Ok),
             Ending::Halted(halt) => halt.clone(),
             Ending::NewHistory(why) => Halt::new(Exit::Halted, why),
         };

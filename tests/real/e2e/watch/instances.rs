@@ -7,7 +7,9 @@ use etcd_client::LeaseGrantOptions;
 use etcd_syncer::replica::lock::lease_of;
 
 use super::{SOON, clusters, watching};
-use crate::harness::{STREAM, Syncer, Version, eventually};
+use crate::harness::{
+    Cluster, STREAM, Source, Syncer, Version, eventually, wait_in_sync, wait_phase,
+};
 
 async fn wait_logged(syncer: &Syncer, text: &str) -> Result<()> {
     eventually(text, SOON, async || {
@@ -38,4 +40,28 @@ async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
     ensure!(!syncer.log()?.contains("ours again"), "{}", syncer.log()?);
     client.clone().lease_revoke(lock).await?;
     wait_logged(&syncer, "the lock is ours again").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
+    for source in [Source::Watch, Source::Raft] {
+        let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+        let standby = cluster().extra_args(["--max-request-bytes=65536"]).start();
+        let (primary, standby) = tokio::try_join!(cluster().start(), standby)?;
+        let builder = Syncer::builder(&primary, &standby)?
+            .source(source)
+            .args(["--dump-state=/dev/null/state"]);
+        if source == Source::Raft {
+            primary.add_learner(&builder.peer_url()).await?;
+        }
+        let mut syncer = builder.spawn()?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        let large = vec![0; 100_000];
+        primary.client().await?.put("large", large, None).await?;
+        wait_phase(&mut syncer, "halted").await?;
+        let reason = syncer.status().await?["halted"]["reason"].to_string();
+        ensure!(reason.contains("--max-request-bytes"), "{reason}");
+        wait_logged(&syncer, "cannot dump the state").await?;
+    }
+    Ok(())
 }
