@@ -105,15 +105,22 @@ impl Process {
 
     /// Returns once the source has been silent for long, and another replica waits to try.
     async fn cut_off(&self) {
-        let (began, others) = (Instant::now(), Presence::new(&self.config));
+        let (mut occupied, others) = (Instant::now(), Presence::new(&self.config));
         loop {
-            sleep(self.config.lock_ttl / 2).await;
-            let silent = self.board.last_heard().unwrap_or(began).elapsed();
-            let needs_source = !matches!(
+            sleep(LOOK_EVERY).await;
+            // A copy or a backlog would end with the turn, and a lost source cannot send it again.
+            let is_occupied = matches!(
                 *self.board.phase.borrow(),
-                Phase::Halted(_) | Phase::Contacting(_)
-            ) && !*self.board.replica.is_busy.borrow();
-            if needs_source && silent > self.config.lock_ttl * 2 && others.is_shown().await {
+                Phase::Halted(_) | Phase::Contacting(_) | Phase::Installing(None)
+            ) || *self.board.replica.is_busy.borrow();
+            if is_occupied {
+                occupied = Instant::now();
+            }
+            let since = self
+                .board
+                .last_heard()
+                .map_or(occupied, |heard| heard.max(occupied));
+            if since.elapsed() > self.config.lock_ttl * 2 && others.is_shown().await {
                 tracing::warn!("the source is out of reach, leaving the lock to another replica");
                 return;
             }

@@ -123,7 +123,15 @@ impl<'a> Follower<'a> {
     /// The life of one watch.
     async fn session(&self, reader: Option<Reader>) -> Result<Infallible, Interruption> {
         let (primary, held, asked) = (self.primary, self.mirror().revision(), Instant::now());
-        let head = primary.head().await?;
+        let mut reader = reader.filter(|reader| reader.start <= held);
+        let head = primary.head().await;
+        if head.is_err() {
+            // The watch that was open during a copy may have the last revisions of a lost primary.
+            while let Some(reader) = reader.as_mut().filter(|reader| reader.has_more()) {
+                self.accept(reader.take().await?).await;
+            }
+        }
+        let head = head?;
         if head < held {
             return Err(Interruption::NewHistory(format!(
                 "it is at revision {head}, and the standby holds {held}"
@@ -133,7 +141,7 @@ impl<'a> Follower<'a> {
         primary
             .progress
             .send_modify(|progress| progress.note_head(head, asked));
-        let mut reader = match reader.filter(|reader| reader.start <= held) {
+        let mut reader = match reader {
             Some(reader) => reader,
             None => self.resume(held, head).await?,
         };

@@ -2,23 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use etcd_client::LeaseGrantOptions;
+use anyhow::{Context as _, Result, ensure};
+use etcd_client::{GetOptions, LeaseGrantOptions};
 use etcd_syncer::replica::lock::lease_of;
 
-use super::{SOON, clusters, watching};
+use super::{SOON, clusters, fill, wait_logged, watching};
 use crate::harness::{
-    Cluster, STREAM, Source, Syncer, Version, eventually, wait_in_sync, wait_phase,
+    Cluster, STREAM, SlowLink, Source, Syncer, Version, eventually, put_last, read_keys,
+    wait_in_sync, wait_phase,
 };
-
-async fn wait_logged(syncer: &Syncer, text: &str) -> Result<()> {
-    eventually(text, SOON, async || {
-        let log = syncer.log()?;
-        ensure!(log.contains(text), "{log}");
-        Ok(())
-    })
-    .await
-}
 
 /// The test is the other instance, which has the lock and has not written yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,4 +56,44 @@ async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
         wait_logged(&syncer, "cannot dump the state").await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_lost_primary_is_installed_although_another_instance_waits() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6).await?;
+    fill(&primary, 20).await?;
+    let link = SlowLink::to(&standby.client_endpoints()[0], 1_000_000).await?;
+    let builder = || {
+        let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
+        anyhow::Ok(builder.args(["--lock-ttl=3s", "--watch-catch-up-max=1"]))
+    };
+    let first = builder()?
+        .standby_endpoints(vec![link.url.clone()])
+        .spawn()?;
+    wait_logged(&first, "the lock is ours").await?;
+    let _second = builder()?.spawn()?;
+    wait_logged(&first, "read the snapshot").await?;
+    put_last(&primary.client().await?).await?;
+    let (revision, _) = read_keys(&primary.client().await?).await?;
+    eventually("the watch has the last put", SOON, async || {
+        ensure!(
+            first
+                .status()
+                .await?
+                .to_string()
+                .contains(&format!("is at revision {revision},"))
+        );
+        Ok(())
+    })
+    .await?;
+    primary.kill(0)?;
+    let client = standby.client().await?;
+    let copied = eventually("the standby has every key", SOON, async || {
+        let all = Some(GetOptions::new().with_prefix().with_count_only());
+        ensure!(client.clone().get("la", all).await?.count() == 21);
+        Ok(())
+    });
+    copied
+        .await
+        .with_context(|| first.log().unwrap_or_default())
 }

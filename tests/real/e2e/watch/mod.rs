@@ -13,8 +13,8 @@ use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Source, Syncer, Version, Workload, assert_aligned, attach_both, command, on, put_last,
-    read_keys, seed, wait_in_sync, wait_phase, wait_same, wait_same_keys_and_values,
+    Cluster, Source, Syncer, Version, Workload, assert_aligned, attach_both, command, eventually,
+    on, put_last, read_keys, seed, wait_in_sync, wait_phase, wait_same, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -37,6 +37,26 @@ async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result
 async fn work(primary: &Cluster, seed: u64) -> Result<()> {
     Workload::new(seed).operations(150).run(primary).await?;
     put_last(&primary.client().await?).await
+}
+
+/// Puts so many values of 500 kB.
+async fn fill(primary: &Cluster, values: usize) -> Result<()> {
+    let mut client = primary.client().await?;
+    for number in 0..values {
+        client
+            .put(format!("large/{number}"), vec![0; 500_000], None)
+            .await?;
+    }
+    Ok(())
+}
+
+async fn wait_logged(syncer: &Syncer, text: &str) -> Result<()> {
+    eventually(text, SOON, async || {
+        let log = syncer.log()?;
+        ensure!(log.contains(text), "{log}");
+        Ok(())
+    })
+    .await
 }
 
 async fn compact(primary: &Cluster) -> Result<i64> {

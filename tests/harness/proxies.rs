@@ -1,0 +1,57 @@
+//! What may stand between the program and a cluster.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Forwards each connection at a limited rate. Dropping it closes them.
+pub struct SlowLink {
+    pub url: String,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl SlowLink {
+    pub async fn to(url: &str, bytes_per_second: u32) -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let target = url.trim_start_matches("http://").to_owned();
+        let url = format!("http://{}", listener.local_addr()?);
+        let task = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((near, _)) = listener.accept().await {
+                connections.spawn(carry(near, target.clone(), bytes_per_second));
+            }
+        });
+        Ok(Self {
+            url,
+            _task: AbortOnDropHandle::new(task),
+        })
+    }
+}
+
+/// The end of one direction closes the connection, which both ends see.
+async fn carry(near: TcpStream, target: String, rate: u32) -> Result<()> {
+    let far = TcpStream::connect(target).await?;
+    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    tokio::select! {
+        ended = pump(near_in, far_out, rate) => ended,
+        ended = pump(far_in, near_out, rate) => ended,
+    }
+}
+
+async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, rate: u32) -> Result<()> {
+    let mut buffer = vec![0; 16 << 10];
+    to.as_ref().set_nodelay(true)?;
+    loop {
+        let bytes = from.read(&mut buffer).await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        to.write_all(&buffer[..bytes]).await?;
+        tokio::time::sleep(Duration::from_secs(bytes as u64) / rate).await;
+    }
+}
