@@ -136,8 +136,9 @@ impl LastPoll {
             .flat_map(|range| replica.state().keys_in(range))
             .count();
         let (head, cluster) = (self.primary.head().await?, &self.primary.cluster);
-        let theirs = cluster
-            .count(&ranges)
+        let theirs = self
+            .primary
+            .count_in(&ranges)
             .await
             .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let held = replica.checkpoint().revision;

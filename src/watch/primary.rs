@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use etcd_client::{GetOptions, GetResponse};
+use etcd_client::{GetOptions, GetResponse, ResponseHeader};
 use tokio::sync::watch;
 
 use super::{Interruption, Progress};
 use crate::client::{Cluster, Failure, Role, alarm_of};
 use crate::config::Client;
-use crate::etcd::ids::{ClusterId, Revision};
+use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
@@ -99,16 +99,23 @@ impl WatchedPrimary {
         )
     }
 
-    /// The revision by a linearizable read, so the member in use has it, too.
+    /// The revision by a linearizable read.
     pub async fn head(&self) -> Result<Revision, Interruption> {
-        let about = self.cluster.about_by(self.range.start()).await?;
-        if about.cluster != self.id {
-            return Err(Interruption::OtherCluster {
-                found: about.cluster,
-                expected: self.id,
-            });
+        Ok(self.head_with_member().await?.1)
+    }
+
+    /// The same with the member that responded, which has every entry committed before the call.
+    pub(super) async fn head_with_member(&self) -> Result<(MemberId, Revision), Interruption> {
+        let counted = GetOptions::new().with_count_only();
+        let response = self.cluster.get(self.range.start(), counted).await?;
+        let Some(header) = response.header() else {
+            return Err(Interruption::Lost("a response has no header".to_owned()));
+        };
+        let (found, expected) = (ClusterId(header.cluster_id()), self.id);
+        if found != expected {
+            return Err(Interruption::OtherCluster { found, expected });
         }
-        Ok(Revision(about.revision))
+        Ok((member_of(Some(header)), Revision(header.revision())))
     }
 
     /// Looks for a freeze, which no event shows. Also keeps the lag known while no watch is open,
@@ -164,6 +171,15 @@ impl WatchedPrimary {
         Ok(answer.map(|answer| usize::try_from(answer.count()).unwrap_or_default()))
     }
 
+    /// The current number of keys in these ranges.
+    pub async fn count_in(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
+        let mut keys = 0;
+        for range in ranges {
+            keys += count(&self.cluster, range).await?;
+        }
+        Ok(keys)
+    }
+
     pub(super) async fn keeps(&self, revision: Revision) -> Result<bool, Failure> {
         let (key, counted) = (
             KeyRange::single(self.range.start()),
@@ -195,19 +211,35 @@ impl WatchedPrimary {
     }
 }
 
+pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
+    MemberId(header.map_or(0, ResponseHeader::member_id))
+}
+
+/// Linearizable: a member may lag, and grpc-proxy serves other reads from a cache shared by all
+/// users.
+async fn count(cluster: &Cluster, range: &KeyRange) -> Result<u64, Failure> {
+    let options = GetOptions::new()
+        .with_range(range.request_end())
+        .with_count_only();
+    Ok(cluster
+        .get(range.start(), options)
+        .await?
+        .count()
+        .unsigned_abs())
+}
+
 fn all_keys() -> KeyRange {
     KeyRange::from(Bytes::from_static(b"\0"))
 }
 
 async fn readable(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
-    let all = [all_keys()];
-    let denied = match cluster.count(&all).await {
+    let denied = match count(cluster, &all_keys()).await {
         Err(failure) if failure.is_denied() => failure,
         counted => return counted.map(|_| all_keys()),
     };
     // Several watches would have no common order, and would tear revisions apart.
     let parts = scope.parts().map(|(part, _)| part.clone());
     let hull = parts.reduce(|hull, part| hull.hull(&part)).ok_or(denied)?;
-    cluster.count(std::slice::from_ref(&hull)).await?;
+    count(cluster, &hull).await?;
     Ok(hull)
 }

@@ -72,7 +72,7 @@ impl Users {
         if is_current && self.has_listed {
             return Ok(known.clone());
         }
-        // One connection, so that the snapshot is no older than the lists.
+        // One connection, so that the snapshot is no older than the lists, unless it is balanced.
         let mut member = Etcd::new(primary.connect());
         let mut store = read_users(&mut member).await?;
         store.enabled = match status {
@@ -99,6 +99,8 @@ impl Users {
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed) {
             match self.snapshot(member.cluster()).await {
+                // From a member that lags: the next poll tries again.
+                Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),
                 Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
             }

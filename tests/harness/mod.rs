@@ -78,7 +78,7 @@ pub use observer::{Observer, Seen};
 pub use poll::{Fatal, eventually};
 pub use ports::free_port;
 pub use process::Process;
-pub use proxies::SlowLink;
+pub use proxies::{GrpcProxy, SlowLink};
 pub use scene::{End, Scene};
 pub use security::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
 pub use source::Source;

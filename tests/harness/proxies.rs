@@ -1,5 +1,6 @@
 //! What may stand between the program and a cluster.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,6 +9,43 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::folder::Folder;
+use super::{Cluster, Process, connect, eventually, free_port};
+
+/// `etcd grpc-proxy`, which sends each request to the next of its endpoints.
+pub struct GrpcProxy {
+    pub url: String,
+    // Dropped before the folder.
+    _process: Process,
+    _folder: Folder,
+}
+
+impl GrpcProxy {
+    /// In front of all members of a cluster without TLS.
+    pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
+        let (folder, address) = (Folder::new("proxy")?, format!("127.0.0.1:{}", free_port()?));
+        let mut command = Command::new(&cluster.binaries()?.etcd);
+        command
+            .args(["grpc-proxy", "start", "--listen-addr", &address])
+            .args(["--advertise-client-url", &address])
+            .args(["--endpoints", &cluster.client_endpoints().join(",")])
+            .arg("--data-dir")
+            .arg(folder.path())
+            .args(args);
+        let process = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;
+        let url = format!("http://{address}");
+        eventually("the proxy responds", Duration::from_secs(30), async || {
+            Ok(connect(&[&url]).await?.get("-", None).await?)
+        })
+        .await?;
+        Ok(Self {
+            url,
+            _process: process,
+            _folder: folder,
+        })
+    }
+}
 
 /// Forwards each connection at a limited rate. Dropping it closes them.
 pub struct SlowLink {

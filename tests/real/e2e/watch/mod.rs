@@ -2,6 +2,7 @@
 
 mod caveats;
 mod instances;
+mod proxies;
 mod remains;
 mod rights;
 mod verbs;
