@@ -18,6 +18,11 @@ const EVENT_BYTES: usize = 200;
 pub enum Interruption {
     #[error("the primary does not answer at --primary-endpoints: {0}")]
     Lost(String),
+    #[error(
+        "the primary serves reads, but a watch does not open ({0}): restart a proxy in between, or \
+         set --primary-endpoints to the members themselves"
+    )]
+    NoWatch(String),
     #[error("the primary refuses: {0}")]
     Refused(String),
     #[error("cannot copy the primary to a file: {0}")]

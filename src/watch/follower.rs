@@ -108,7 +108,10 @@ impl<'a> Follower<'a> {
                 Interruption::Gap { last, .. } if last_gap.replace(last) == Some(last) => {
                     return end;
                 }
-                Interruption::Gap { .. } | Interruption::Lost(_) | Interruption::Refused(_) => {
+                Interruption::Gap { .. }
+                | Interruption::Lost(_)
+                | Interruption::NoWatch(_)
+                | Interruption::Refused(_) => {
                     self.primary.cluster.leave_endpoint();
                     sleep(backoff.next_wait()).await;
                 }

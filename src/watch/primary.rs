@@ -9,7 +9,7 @@ use etcd_client::{GetOptions, GetResponse, ResponseHeader};
 use tokio::sync::watch;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role, alarm_of};
+use crate::client::{Cluster, Failure, Role, Watch, alarm_of};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::etcd::range::KeyRange;
@@ -144,7 +144,25 @@ impl WatchedPrimary {
 
     /// Opens a watch and closes it; the revision then.
     pub async fn try_watch(&self) -> Result<Revision, Interruption> {
-        Ok(self.cluster.watch(&self.range, None).await?.1)
+        Ok(self.open_watch(None).await?.1)
+    }
+
+    /// Tells a watch that does not open from a primary that does not respond at all.
+    pub(super) async fn open_watch(
+        &self,
+        from: Option<Revision>,
+    ) -> Result<(Watch, Revision), Interruption> {
+        match self
+            .cluster
+            .watch(&self.range, from)
+            .await
+            .map_err(Interruption::from)
+        {
+            Err(Interruption::Lost(why)) if self.head().await.is_ok() => {
+                Err(Interruption::NoWatch(why))
+            }
+            opened => opened,
+        }
     }
 
     /// None if the revision is compacted.

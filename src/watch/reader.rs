@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use etcd_client::GetOptions;
-use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -21,6 +20,9 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 const SILENT_READS_MAX: u32 = 15;
 /// A watch that is this much further behind than at its start is losing ground.
 const SLIPPED_MAX: i64 = 20_000;
+/// grpc-proxy drops progress requests, and logs an error for each. None is sent once reads have had
+/// to stand in so often.
+const UNANSWERED_MAX: u32 = 3;
 const TAKEN_MAX: usize = 1_000;
 
 /// An open watch. Dropping it closes the watch.
@@ -39,7 +41,7 @@ impl Reader {
     ) -> Result<Self, Interruption> {
         let is_dense = primary.sees_all_keys();
         let trusts_progress = !is_dense && orders_progress(primary).await;
-        let (watch, now) = primary.cluster.watch(&primary.range, from).await?;
+        let (watch, now) = primary.open_watch(from).await?;
         let start = from.unwrap_or(now);
         let (sender, revisions) = mpsc::unbounded_channel();
         let task = Task {
@@ -52,6 +54,9 @@ impl Reader {
             start,
             behind_max: now.0 - start.0 + SLIPPED_MAX,
             trusts_progress,
+            has_progress: false,
+            unanswered: 0,
+            counted: None,
             sender,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(Box::pin(task.run(watch))));
@@ -92,16 +97,23 @@ struct Task {
     start: Revision,
     behind_max: i64,
     trusts_progress: bool,
+    /// A progress request of this watch has been answered.
+    has_progress: bool,
+    /// How often a read has stood in for that answer.
+    unanswered: u32,
+    /// The number of keys that the last such read found, at its revision.
+    counted: Option<(Revision, usize)>,
     sender: mpsc::UnboundedSender<Revised>,
 }
 
 impl Task {
     async fn run(mut self, mut watch: Watch) -> Result<Infallible, Interruption> {
         let primary = &self.primary.clone();
-        let mut heads = pin!(stream::repeat(()).then(|()| async move {
-            tokio::time::sleep(ASK_EVERY).await;
+        let head_after = |pause| async move {
+            tokio::time::sleep(pause).await;
             (Instant::now(), primary.head().await)
-        }));
+        };
+        let mut next_head = pin!(head_after(ASK_EVERY));
         let mut silent_reads = 0;
         loop {
             tokio::select! {
@@ -109,11 +121,15 @@ impl Task {
                     silent_reads = 0;
                     self.accept(watched)?;
                 }
-                Some((asked, head)) = heads.next() => {
+                (asked, head) = &mut next_head => {
                     let head = head?;
                     primary.progress.send_modify(|progress| progress.note_head(head, asked));
                     self.keep_up(&mut watch, head, silent_reads).await?;
                     silent_reads = if head > self.sequence.last { silent_reads + 1 } else { 0 };
+                    // Soon enough that a quiet prefix does not count as lagging.
+                    let needs_read = !self.sequence.is_dense && !self.has_progress;
+                    let is_urgent = needs_read && silent_reads == 1;
+                    next_head.set(head_after(if is_urgent { ASK_EVERY / 2 } else { ASK_EVERY }));
                 }
             }
         }
@@ -123,6 +139,7 @@ impl Task {
         let revisions = match watched {
             Ok(Watched::Events(events)) => self.sequence.accept(events)?,
             Ok(Watched::Progress(revision)) if self.trusts_progress => {
+                self.has_progress = true;
                 Vec::from_iter(self.sequence.skip_to(revision))
             }
             Ok(Watched::Progress(_)) => Vec::new(),
@@ -185,10 +202,11 @@ impl Task {
                 false => Ok(()),
             };
         }
-        if self.trusts_progress {
-            return Ok(watch.request_progress().await?);
+        if self.trusts_progress && (self.has_progress || self.unanswered < UNANSWERED_MAX) {
+            watch.request_progress().await?;
         }
-        if silent_reads > 0 && self.is_unchanged(head).await? {
+        if !self.has_progress && silent_reads > 0 && self.is_unchanged(head).await? {
+            self.unanswered = self.unanswered.saturating_add(1);
             let skipped = self.sequence.skip_to(head);
             self.deliver(Vec::from_iter(skipped))?;
         }
@@ -197,18 +215,24 @@ impl Task {
 
     /// No key of the prefix is newer than the last event, and none is gone. The member reads them
     /// all for this.
-    async fn is_unchanged(&self, head: Revision) -> Result<bool, Interruption> {
+    async fn is_unchanged(&mut self, head: Revision) -> Result<bool, Interruption> {
         let (primary, last) = (&self.primary, self.sequence.last);
         let newer = GetOptions::new()
             .with_keys_only()
             .with_limit(1)
             .with_min_mod_revision(last.0 + 1);
         let now = primary.read_at(&primary.range, head, newer).await?;
-        let Some((now, count)) = now.zip(primary.count_at(last).await?) else {
+        let count = match self.counted {
+            Some((revision, count)) if revision == last => Some(count),
+            Some(_) | None => primary.count_at(last).await?,
+        };
+        let Some((now, count)) = now.zip(count) else {
             return Err(Interruption::Compare(format!(
                 "the primary has compacted revision {last}"
             )));
         };
-        Ok(now.kvs().is_empty() && usize::try_from(now.count()) == Ok(count))
+        let is_unchanged = now.kvs().is_empty() && usize::try_from(now.count()) == Ok(count);
+        self.counted = is_unchanged.then_some((head, count));
+        Ok(is_unchanged)
     }
 }

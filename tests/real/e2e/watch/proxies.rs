@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use etcd_client::{Client, ConnectOptions, Permission};
 
-use super::{SOON, clusters, comparisons};
+use super::{SOON, clusters, comparisons, wait_logged};
 use crate::harness::{
     Cluster, GrpcProxy, Source, Syncer, Version, eventually, put_last, wait_in_sync, wait_phase,
 };
@@ -59,4 +60,80 @@ async fn a_restore_is_noticed_behind_a_balancer_and_a_lagging_member_is_not_one(
         syncer.log()?
     );
     Ok(())
+}
+
+/// Enables auth, with a user `app` who may read `app/`. Returns root's client.
+async fn enable_auth(primary: &Cluster) -> Result<Client> {
+    let mut client = primary.client().await?;
+    for name in ["root", "app"] {
+        client.role_add(name).await?;
+        client.user_add(name, "secret", None).await?;
+        client.user_grant_role(name, name).await?;
+    }
+    let prefix = Permission::read("app/").with_prefix();
+    client.role_grant_permission("app", prefix).await?;
+    client.auth_enable().await?;
+    root(&primary.client_endpoints()[0]).await
+}
+
+async fn root(url: &str) -> Result<Client> {
+    let login = ConnectOptions::new().with_user("root", "secret");
+    Ok(Client::connect([url], Some(login)).await?)
+}
+
+fn as_user(user: &str, proxy: &GrpcProxy, both: (&Cluster, &Cluster)) -> Result<Syncer> {
+    Syncer::builder(both.0, both.1)?
+        .source(Source::Watch)
+        .env("ETCD_SYNCER_PRIMARY_PASSWORD", "secret")
+        .args([
+            "--include-prefix=app/",
+            "--primary-user",
+            user,
+            "--primary-endpoints",
+            &proxy.url,
+        ])
+        .spawn()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    let mut root = enable_auth(&primary).await?;
+    root.put("app/a", "", None).await?;
+    let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
+    for round in 0..3 {
+        let put = root.put("other", "", None).await?;
+        let revision = put.header().map_or(0, |header| header.revision());
+        if round > 0 {
+            root.compact(revision, None).await?;
+        }
+        let is_current = |status: &serde_json::Value| {
+            status["not_in_sync"].is_null() && status["revision"]["primary"] == revision
+        };
+        let status = syncer.wait_status("in sync", SOON, is_current).await?;
+        assert_eq!(status["source"]["figures"]["comparisons"], 0);
+    }
+    Ok(())
+}
+
+/// The proxy opens every watch with the token of its first watcher.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().extra_args(["--auth-token-ttl=2"]).start();
+    let (primary, standby) = tokio::try_join!(primary, cluster().start())?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    enable_auth(&primary).await?;
+    let _first_watcher = root(&proxy.url).await?.watch("other", None).await?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
+    let is_reported = |status: &serde_json::Value| {
+        let why = status["not_in_sync"].to_string();
+        why.contains("serves reads, but a watch does not open")
+    };
+    syncer
+        .wait_status("the reason", SOON, is_reported)
+        .await
+        .map(drop)
 }
