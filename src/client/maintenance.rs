@@ -1,7 +1,6 @@
 //! Members, alarms and databases of a cluster.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::time::Duration;
 
 use etcd_client::{
@@ -9,7 +8,6 @@ use etcd_client::{
 };
 use futures_util::future;
 use futures_util::stream::{self, StreamExt};
-use tokio::io::AsyncWriteExt as _;
 
 use super::{Cluster, Failure};
 use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
@@ -18,8 +16,6 @@ use crate::exit::{Exit, Fatal};
 
 /// Requests under way at a time.
 const AT_A_TIME: usize = 64;
-/// How long the next part of a snapshot may take; the first comes once a backend has committed.
-const PART_PATIENCE: Duration = Duration::from_secs(60);
 /// A database of 8 GB takes a minute.
 const DIGEST_PATIENCE: Duration = Duration::from_secs(600);
 
@@ -105,33 +101,6 @@ impl Cluster {
         Ok(alarms
             .map(|alarm| (MemberId(alarm.member_id()), alarm.alarm()))
             .collect())
-    }
-
-    /// Saves a snapshot of its database to a file; how many bytes that has.
-    ///
-    /// # Errors
-    /// [`Fatal`]; the file may hold a part of it.
-    pub async fn save(&self, file: File) -> Result<u64, Fatal> {
-        let failed = |why: &dyn std::fmt::Display| {
-            let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
-            Fatal::new(Exit::Failed, message)
-        };
-        let opened = self.ask(|to| async move { to.client.maintenance_client().snapshot().await });
-        let mut parts = opened.await.map_err(|failure| failed(&failure.reason()))?;
-        let mut file = tokio::fs::File::from_std(file);
-        let mut bytes = 0;
-        loop {
-            let part = tokio::time::timeout(PART_PATIENCE, parts.message()).await;
-            let part = part.map_err(|_| failed(&format!("nothing within {PART_PATIENCE:?}")))?;
-            let Some(part) = part.map_err(|error| failed(&Failure::of(&error).reason()))? else {
-                break;
-            };
-            let written = file.write_all(part.blob()).await;
-            written.map_err(|error| failed(&error))?;
-            bytes += part.blob().len() as u64;
-        }
-        file.flush().await.map_err(|error| failed(&error))?;
-        Ok(bytes)
     }
 
     /// Its members, ascending by id.

@@ -20,6 +20,7 @@ mod leases;
 mod maintenance;
 mod members;
 mod release;
+mod snapshot;
 mod wait;
 mod watch;
 
@@ -35,6 +36,7 @@ pub use keys::{About, Stored};
 pub use leases::{Granted, Remaining};
 pub use maintenance::alarm_of;
 pub use members::{Figures, Members, Reading};
+pub use snapshot::{SnapshotError, Stalled};
 pub use wait::{Wait, aloud};
 pub use watch::{Watch, Watched, record};
 

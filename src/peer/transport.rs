@@ -255,6 +255,16 @@ impl Transport {
         }
     }
 
+    /// Fails the transfer that is being received from this leader, if there is one.
+    pub fn fail_snapshot(&self, from: MemberId, why: &dyn std::fmt::Display) {
+        if let Some(transfer) = self.shared.transfers.latest()
+            && transfer.offer.from == from
+            && transfer.progress().phase == super::snapshot::TransferPhase::Receiving
+        {
+            transfer.fail(why);
+        }
+    }
+
     /// The progress of the latest transfer.
     #[must_use]
     pub fn snapshot_progress(&self) -> Option<TransferProgress> {

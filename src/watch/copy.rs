@@ -47,7 +47,7 @@ impl WatchedPrimary {
             .send_modify(|progress| progress.release(Revision(i64::MAX)));
         self.check_history().await?;
         let mut reader = Reader::open(self, None).await?;
-        let no_snapshot = save(&self.cluster, file).await.err();
+        let no_snapshot = save(&self.connect(), file).await.err();
         if let Some(reason) = &no_snapshot {
             tracing::debug!(
                 reason,

@@ -1,16 +1,22 @@
 //! Brings the standby to where entries can go on: to the state of a snapshot, or to nothing.
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use super::stream::{LearnerChannels, StreamContext};
 use super::{App, unfinished};
+use crate::client::Cluster;
 use crate::config::OnNewHistory;
 use crate::daemon::data_dir::copy_file;
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal, Halt};
 use crate::learner::{Cut, Delivery};
-use crate::peer::snapshot::SpoolFile;
+use crate::peer::snapshot::{SpoolFile, TransferPhase};
 use crate::pipeline::resolve::Rules;
 use crate::replica::Replica;
 use crate::replica::install::Target;
@@ -19,7 +25,40 @@ use crate::status::Phase;
 use crate::switchover::fetch_target;
 use crate::watch::WatchedPrimary;
 
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+
 impl App {
+    /// Ends a leader's snapshot transfer if that leader stalls meanwhile, as it does when a
+    /// defragmentation waits for the transfer. Only its client URL shows that.
+    pub(super) async fn release_stalled_leaders(&self) -> Infallible {
+        if let Some(members) = self.turn.primary() {
+            join_all(members.each().map(|member| self.release_if_stalled(member))).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn release_if_stalled(&self, endpoint: &Cluster) {
+        // The members that responded at this endpoint during the transfer.
+        let mut seen = BTreeSet::new();
+        loop {
+            tokio::time::sleep(PROBE_EVERY).await;
+            let transfer = self.transport.snapshot_progress();
+            let Some(transfer) = transfer.filter(|it| it.phase == TransferPhase::Receiving) else {
+                seen.clear();
+                continue;
+            };
+            let leader = transfer.offer.from;
+            match endpoint.probe().await {
+                Ok(member) => seen.extend(member),
+                // Another member that hangs must not end every transfer.
+                Err(stalled) if seen.iter().eq([&leader]) => {
+                    self.transport.fail_snapshot(leader, &stalled);
+                }
+                Err(_) => tracing::debug!(endpoint = endpoint.endpoint(), "a member stalls"),
+            }
+        }
+    }
+
     /// Gives a standby that a watch wrote its place in the raft log. No revision tells its index,
     /// so a snapshot is fetched; only the revisions after the checkpoint are written.
     pub(super) async fn leave_watch(

@@ -65,6 +65,7 @@ impl App {
             never = Box::pin(self.turn.answer_promotions()) => match never {},
             never = Box::pin(self.turn.signal_leader_contact()) => match never {},
             never = Box::pin(self.mark_old_entries()) => match never {},
+            never = Box::pin(self.release_stalled_leaders()) => match never {},
         };
         if halt.is_some() {
             self.transport.set_muted(true);

@@ -5,6 +5,7 @@ mod instances;
 mod proxies;
 mod remains;
 mod rights;
+mod snapshots;
 mod verbs;
 
 use std::time::Duration;

@@ -1,0 +1,125 @@
+//! Downloads a member's database without blocking that member.
+//!
+//! A member sends a snapshot from one read transaction. A defragmentation waits for its end, and
+//! blocks all reads and writes of the member meanwhile. So a download ends when reads stall.
+//!
+//! # Source
+//! etcd `server/storage/backend/backend.go`: `Snapshot`, `defrag`.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::time::Duration;
+
+use etcd_client::{GetOptions, SnapshotStreaming};
+use tokio::time::{sleep, timeout};
+
+use super::{Cluster, Failure};
+use crate::etcd::ids::MemberId;
+use crate::exit::{Exit, Fatal};
+
+/// How long the next part of a snapshot may take; the first comes once a backend has committed.
+const PART_PATIENCE: Duration = Duration::from_secs(60);
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+const STALLED_AFTER: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the member served no read for {STALLED_AFTER:?} while it sent the snapshot, which may have \
+     blocked a defragmentation; the transfer was cancelled"
+)]
+pub struct Stalled;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    /// Another attempt would be refused, too.
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Stalled(#[from] Stalled),
+    #[error(transparent)]
+    File(#[from] std::io::Error),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<Failure> for SnapshotError {
+    fn from(failure: Failure) -> Self {
+        let reason = failure.reason().to_owned();
+        match failure.is_denied() || matches!(failure, Failure::Refused(_)) {
+            true => Self::Refused(reason),
+            false => Self::Failed(reason),
+        }
+    }
+}
+
+impl Cluster {
+    /// Saves a snapshot of its database to a file; how many bytes that has.
+    ///
+    /// # Errors
+    /// [`Fatal`]; the file may hold a part of it.
+    pub async fn save(&self, file: File) -> Result<u64, Fatal> {
+        Box::pin(self.download(file)).await.map_err(|why| {
+            let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
+            Fatal::new(Exit::Failed, message)
+        })
+    }
+
+    /// The same for a caller that tells the failures apart.
+    pub async fn download(&self, file: File) -> Result<u64, SnapshotError> {
+        let opened = self.ask(|to| async move { to.client.maintenance_client().snapshot().await });
+        let parts = Box::pin(opened).await?;
+        let stalled = async {
+            loop {
+                sleep(PROBE_EVERY).await;
+                if let Err(stalled) = self.probe().await {
+                    return stalled;
+                }
+            }
+        };
+        tokio::select! {
+            received = Box::pin(receive(parts, file)) => received,
+            stalled = Box::pin(stalled) => Err(stalled.into()),
+        }
+    }
+
+    /// Reads from the database of the member at the endpoint in use, which needs no quorum. Returns
+    /// that member; none if the read fails in time, since the member is not blocked then.
+    ///
+    /// The connection is new: the response must not queue behind a snapshot, and a load balancer
+    /// leads to each member in turn.
+    pub async fn probe(&self) -> Result<Option<MemberId>, Stalled> {
+        let member = self.member(self.endpoint());
+        let reading = async {
+            let connection = member.connection().await?;
+            // grpc-proxy would serve a repeated key from its cache.
+            let key = format!("-{:x}", fastrand::u64(..));
+            let options = GetOptions::new().with_serializable().with_count_only();
+            let read = connection.client.kv_client().get(key, Some(options)).await;
+            read.map_err(|error| Failure::of(&error))
+        };
+        let read = timeout(STALLED_AFTER, Box::pin(reading)).await;
+        match read.map_err(|_| Stalled)? {
+            Ok(response) => Ok(response.header().map(|header| MemberId(header.member_id()))),
+            Err(failure) => {
+                tracing::debug!(reason = failure.reason(), "cannot probe a member");
+                Ok(None)
+            }
+        }
+    }
+}
+
+async fn receive(mut parts: SnapshotStreaming, mut file: File) -> Result<u64, SnapshotError> {
+    let mut bytes = 0;
+    loop {
+        let part = timeout(PART_PATIENCE, parts.message()).await;
+        let part =
+            part.map_err(|_| Failure::Unknown(format!("nothing within {PART_PATIENCE:?}")))?;
+        let Some(part) = part.map_err(|error| Failure::of(&error))? else {
+            break;
+        };
+        bytes += part.blob().len() as u64;
+        // Not deferred, so that no write is pending when a failed download's file is reused.
+        file.write_all(part.blob())?;
+    }
+    Ok(bytes)
+}
