@@ -34,6 +34,11 @@ pub enum SnapshotError {
     /// Another attempt would be refused, too.
     #[error("{0}")]
     Refused(String),
+    #[error(
+        "the database is larger than {0} bytes: if the primary's really is, raise \
+         --snapshot-bytes-max"
+    )]
+    TooLarge(u64),
     #[error(transparent)]
     Stalled(#[from] Stalled),
     #[error(transparent)]
@@ -58,14 +63,16 @@ impl Cluster {
     /// # Errors
     /// [`Fatal`]; the file may hold a part of it.
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
-        Box::pin(self.download(file)).await.map_err(|why| {
-            let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
-            Fatal::new(Exit::Failed, message)
-        })
+        Box::pin(self.download(file, u64::MAX))
+            .await
+            .map_err(|why| {
+                let message = format!("cannot save a snapshot of the {}: {why}", self.role().name);
+                Fatal::new(Exit::Failed, message)
+            })
     }
 
     /// The same for a caller that tells the failures apart.
-    pub async fn download(&self, file: File) -> Result<u64, SnapshotError> {
+    pub async fn download(&self, file: File, bytes_max: u64) -> Result<u64, SnapshotError> {
         let opened = self.ask(|to| async move { to.client.maintenance_client().snapshot().await });
         let parts = Box::pin(opened).await?;
         let stalled = async {
@@ -77,7 +84,7 @@ impl Cluster {
             }
         };
         tokio::select! {
-            received = Box::pin(receive(parts, file)) => received,
+            received = Box::pin(receive(parts, file, bytes_max)) => received,
             stalled = Box::pin(stalled) => Err(stalled.into()),
         }
     }
@@ -108,7 +115,11 @@ impl Cluster {
     }
 }
 
-async fn receive(mut parts: SnapshotStreaming, mut file: File) -> Result<u64, SnapshotError> {
+async fn receive(
+    mut parts: SnapshotStreaming,
+    mut file: File,
+    bytes_max: u64,
+) -> Result<u64, SnapshotError> {
     let mut bytes = 0;
     loop {
         let part = timeout(PART_PATIENCE, parts.message()).await;
@@ -118,6 +129,9 @@ async fn receive(mut parts: SnapshotStreaming, mut file: File) -> Result<u64, Sn
             break;
         };
         bytes += part.blob().len() as u64;
+        if bytes.saturating_add(part.remaining_bytes()) > bytes_max {
+            return Err(SnapshotError::TooLarge(bytes_max));
+        }
         // Not deferred, so that no write is pending when a failed download's file is reused.
         file.write_all(part.blob())?;
     }

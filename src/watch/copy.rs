@@ -1,7 +1,8 @@
 //! Copies the primary to a database file, while a watch collects the revisions after it. IO.
 //!
 //! A snapshot comes first: it holds history, leases and password hashes, so an aligned standby gets
-//! its missing revisions one by one. Where it is refused, the file is composed from pages.
+//! its missing revisions one by one. Where it is refused or keeps failing, the file is composed
+//! from pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -12,18 +13,18 @@ use std::path::Path;
 use bytes::Bytes;
 use etcd_client::{GetOptions, ResponseHeader};
 use prost::Message as _;
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, spawn_blocking};
 
 use super::leases::UNKNOWN_TTL;
 use super::overlay::Overlay;
 use super::{Interruption, Reader, WatchedPrimary};
-use crate::client::{Cluster, Failure, record};
+use crate::client::{Cluster, Failure, SnapshotError, record};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::with_causes;
 use crate::replica::install::Target;
-use crate::snapshot::{self, DbFile};
+use crate::snapshot::{self, Contents, DbFile};
 
 /// The least index of a copy: 0 and 1 stand for a standby that has never followed.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
@@ -40,33 +41,94 @@ pub struct Copied {
     pub no_snapshot: Option<String>,
 }
 
+/// One attempt at a copy.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// Needs room for the live keys once more.
+    pub folder: &'a Path,
+    /// The standby's revision.
+    pub held: Revision,
+    /// Read pages if the snapshot fails, and not only if it is refused.
+    pub is_last: bool,
+    /// Called when the copy no longer depends on the primary.
+    pub on_received: &'a (dyn Fn() + Sync),
+}
+
 impl WatchedPrimary {
-    /// Writes the database to `file`. `folder` needs room for the live keys once more.
-    pub async fn copy(&self, mut file: &File, folder: &Path) -> Result<Copied, Interruption> {
+    /// Writes the database to `file`.
+    pub async fn copy(
+        &self,
+        mut file: &File,
+        attempt: Attempt<'_>,
+    ) -> Result<Copied, Interruption> {
+        let reader = self.watch_from_now().await?;
+        let why = match Box::pin(self.snapshot(file, attempt)).await? {
+            Ok(()) => {
+                let no_snapshot = None;
+                return Ok(Copied {
+                    reader,
+                    no_snapshot,
+                });
+            }
+            Err(SnapshotError::Refused(why)) => why,
+            Err(why @ (SnapshotError::TooLarge(_) | SnapshotError::File(_))) => {
+                return Err(Interruption::File(why.to_string()));
+            }
+            Err(why) if attempt.is_last => why.to_string(),
+            Err(why) => return Err(Interruption::Snapshot(why.to_string())),
+        };
+        // Whatever failed the snapshot may have ended its watch, too.
+        drop(reader);
+        let mut reader = self.watch_from_now().await?;
+        let mut spool = Spool {
+            file: BufWriter::new(tempfile::tempfile_in(attempt.folder)?),
+            bytes: 0,
+            bytes_max: self.snapshot_bytes_max,
+        };
+        let (revision, slots) = Box::pin(self.read_pages(&mut reader, &mut spool)).await?;
+        let ttls = self.ttls_of(&slots).await?;
+        (attempt.on_received)();
+        file.set_len(0)?;
+        file.rewind()?;
+        block_in_place(|| spool.compose(revision, slots, &ttls, file))?;
+        Ok(Copied {
+            reader,
+            no_snapshot: Some(why),
+        })
+    }
+
+    async fn watch_from_now(&self) -> Result<Reader, Interruption> {
         self.progress
             .send_modify(|progress| progress.release(Revision(i64::MAX)));
         self.check_history().await?;
-        let mut reader = Reader::open(self, None).await?;
-        let no_snapshot = save(&self.connect(), file).await.err();
-        if let Some(reason) = &no_snapshot {
-            tracing::debug!(
-                reason,
-                "no snapshot of the primary, reading its keys in pages"
-            );
-            let mut spool = Spool {
-                file: BufWriter::new(tempfile::tempfile_in(folder)?),
-                bytes: 0,
-            };
-            let (revision, slots) = Box::pin(self.read_pages(&mut reader, &mut spool)).await?;
-            let ttls = self.ttls_of(&slots).await?;
-            file.set_len(0)?;
-            file.rewind()?;
-            block_in_place(|| spool.compose(revision, slots, &ttls, file))?;
-        }
-        Ok(Copied {
-            reader,
-            no_snapshot,
-        })
+        Reader::open(self, None).await
+    }
+
+    /// The inner error concerns only the snapshot, so pages may still work.
+    async fn snapshot(
+        &self,
+        file: &File,
+        attempt: Attempt<'_>,
+    ) -> Result<Result<(), SnapshotError>, Interruption> {
+        let head = self.head().await?;
+        let contents = async {
+            // On its own connection: on a slow link it would delay the reads of the watch.
+            self.connect()
+                .download(file.try_clone()?, self.snapshot_bytes_max)
+                .await?;
+            (attempt.on_received)();
+            contents_of(file).await
+        };
+        Ok(contents.await.and_then(|contents| {
+            // Behind a load balancer. The installation would take it for a restored primary.
+            if contents.revision < attempt.held && attempt.held <= head {
+                return Err(SnapshotError::Failed(format!(
+                    "its member lags: it is at revision {}, and the standby at {}",
+                    contents.revision, attempt.held
+                )));
+            }
+            Ok(())
+        }))
     }
 
     async fn read_pages(
@@ -129,17 +191,31 @@ impl WatchedPrimary {
     }
 }
 
-/// Saves a snapshot, and makes sure that it is whole and of a known format.
-pub(super) async fn save(cluster: &Cluster, file: &File) -> Result<DbFile, String> {
-    let copy = || file.try_clone().map_err(|error| error.to_string());
-    cluster.save(copy()?).await.map_err(|fatal| fatal.message)?;
-    let database = DbFile::of(copy()?).map_err(|error| error.to_string())?;
-    let checked = block_in_place(|| {
-        snapshot::check_hash(&database).and_then(|_| snapshot::position(&database))
+/// Saves a snapshot, and makes sure that it is whole.
+pub(super) async fn save(
+    cluster: &Cluster,
+    file: &File,
+    bytes_max: u64,
+) -> Result<DbFile, SnapshotError> {
+    cluster.download(file.try_clone()?, bytes_max).await?;
+    let database = DbFile::of(file.try_clone()?)?;
+    block_in_place(|| snapshot::check_hash(&database)).map_err(|error| unreadable(&error))?;
+    Ok(database)
+}
+
+/// Reads a saved snapshot.
+async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
+    let database = DbFile::of(file.try_clone()?)?;
+    let reading = spawn_blocking(move || {
+        snapshot::check_hash(&database)?;
+        snapshot::read(&database)
     });
-    checked
-        .map(|_| database)
-        .map_err(|error| with_causes(&error))
+    let read = reading.await.map_err(|error| unreadable(&error))?;
+    read.map_err(|error| unreadable(&error))
+}
+
+fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
+    SnapshotError::Failed(with_causes(error))
 }
 
 /// A copy as it is installed for a watch that has counted up to `index`.
@@ -164,6 +240,7 @@ pub fn target(path: &Path, index: RaftIndex) -> io::Result<Target> {
 struct Spool {
     file: BufWriter<File>,
     bytes: u64,
+    bytes_max: u64,
 }
 
 /// A record in the spool.
@@ -187,8 +264,11 @@ impl Spool {
                 offset: self.bytes,
                 bytes: encoded.len(),
             };
-            self.file.write_all(&encoded)?;
             self.bytes += encoded.len() as u64;
+            if self.bytes > self.bytes_max {
+                return Err(io::Error::other(SnapshotError::TooLarge(self.bytes_max)));
+            }
+            self.file.write_all(&encoded)?;
             Ok((record.key, (record.version > 0).then_some(slot)))
         });
         stored.collect()

@@ -27,6 +27,8 @@ pub enum Interruption {
     Refused(String),
     #[error("cannot copy the primary to a file: {0}")]
     File(String),
+    #[error("cannot get a snapshot of the primary: {0}")]
+    Snapshot(String),
     #[error("the watch is closed until the standby has caught up: --receive-bytes-max is used up")]
     Full,
     #[error(

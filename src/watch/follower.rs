@@ -116,6 +116,7 @@ impl<'a> Follower<'a> {
                     sleep(backoff.next_wait()).await;
                 }
                 Interruption::File(_)
+                | Interruption::Snapshot(_)
                 | Interruption::Compare(_)
                 | Interruption::NewHistory(_)
                 | Interruption::OtherCluster { .. } => return end,

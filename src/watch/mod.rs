@@ -27,7 +27,7 @@ mod progress;
 mod reader;
 mod users;
 
-pub use copy::{Copied, FIRST_INDEX, target};
+pub use copy::{Attempt, Copied, FIRST_INDEX, target};
 pub use events::Interruption;
 pub use follower::Follower;
 pub use mirror::{Mirror, adopt, in_parts, next_update};

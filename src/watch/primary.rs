@@ -26,6 +26,8 @@ pub struct WatchedPrimary {
     pub progress: watch::Sender<Progress>,
     /// The watch is closed when this much is received and not yet written.
     pub held_bytes_max: usize,
+    /// The largest snapshot, or sum of pages, that is written to a file.
+    pub snapshot_bytes_max: u64,
     client: Client,
     pub(super) scope: Scope,
     /// All keys, or the least range around the scope for a user who may not read all.
@@ -61,6 +63,7 @@ impl WatchedPrimary {
             cluster: Arc::new(cluster),
             progress: watch::Sender::default(),
             held_bytes_max: 256 << 20,
+            snapshot_bytes_max: u64::MAX,
             client: client.clone(),
             scope: scope.clone(),
             range,

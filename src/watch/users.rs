@@ -98,7 +98,10 @@ impl Users {
         let has_unread = listed.users().values().any(|user| user.password == UNREAD);
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed) {
-            match self.snapshot(member.cluster()).await {
+            match self
+                .snapshot(member.cluster(), primary.snapshot_bytes_max)
+                .await
+            {
                 // From a member that lags: the next poll tries again.
                 Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),
@@ -126,11 +129,12 @@ impl Users {
         })
     }
 
-    async fn snapshot(&mut self, member: &Cluster) -> Result<AuthState, String> {
+    async fn snapshot(&mut self, member: &Cluster, bytes_max: u64) -> Result<AuthState, String> {
         let file = tempfile::tempfile_in(&self.folder);
         let file =
             file.map_err(|error| format!("cannot write to {}: {error}", self.folder.display()))?;
-        let database = save(member, &file).await?;
+        let saved = save(member, &file, bytes_max).await;
+        let database = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
         // A second for each megabyte.
         let pause = Duration::from_micros(database.size()).min(60 * MINUTE);
         (self.tried, self.failed) = (Some((Instant::now(), pause)), None);

@@ -23,12 +23,16 @@ use crate::pipeline::{self, Judge};
 use crate::replica::standby::Etcd;
 use crate::replica::{End, Input, Replica, Revisions};
 use crate::status::Phase;
-use crate::watch::{Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target};
+use crate::watch::{
+    Attempt, Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target,
+};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// Comparisons that follow each other closely are spaced out, up to this.
 const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// After so many failed snapshots, a copy is read in pages.
+const SNAPSHOT_ATTEMPTS: u32 = 3;
 
 enum Ending {
     Stopped,
@@ -49,6 +53,7 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             return Ok(Exit::Ok);
         };
         primary.held_bytes_max = turn.config.receive_bytes_max;
+        primary.snapshot_bytes_max = turn.config.snapshot_bytes_max;
         if !primary.sees_all_keys() {
             turn.config.replica.revisions = Revisions::Any;
         }
@@ -232,6 +237,7 @@ impl Stream<'_> {
             replica.checkpoint().index,
             Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
         );
+        let (held, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
             phase.send_replace(Phase::Installing(Some(format!(
                 "copying the primary: {why}"
@@ -239,7 +245,19 @@ impl Stream<'_> {
             sleep(wait).await;
             let copying = async {
                 let file = copy_file(folder)?;
-                let copied = self.primary.copy(file.as_file(), folder).await?;
+                let attempt = Attempt {
+                    folder,
+                    held,
+                    is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
+                    on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
+                };
+                let copied = self.primary.copy(file.as_file(), attempt).await?;
+                if let Some(reason) = &copied.no_snapshot {
+                    tracing::warn!(
+                        reason,
+                        "no snapshot: the keys were read in pages, without history"
+                    );
+                }
                 let target = target(file.path(), index)?;
                 Ok::<_, Interruption>((file, copied.reader, target))
             };
@@ -248,13 +266,15 @@ impl Stream<'_> {
                 Err(error @ Interruption::NewHistory(_)) => {
                     return Break(Ending::NewHistory(error.to_string()));
                 }
-                Err(error) => why = error.to_string(),
+                Err(error) => {
+                    failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
+                    why = error.to_string();
+                }
             }
             tracing::warn!(reason = why, "cannot copy the primary, retrying");
             self.primary.cluster.leave_endpoint();
             wait = backoff.next_wait();
         };
-        phase.send_replace(Phase::Installing(None));
         match Box::pin(replica.install(target, Rules::newest())).await {
             Ok(()) => Continue(reader),
             Err(error) if error.is_new_history() => Break(Ending::NewHistory(error.to_string())),

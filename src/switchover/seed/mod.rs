@@ -101,11 +101,13 @@ impl SeedOptions {
 
     async fn copy(&self, client: &Client, file: &std::fs::File) -> Result<DatabaseOrigin, Fatal> {
         let primary = WatchedPrimary::meet(client, &Scope::all()).await?;
-        if let Some(why) = primary
-            .copy(file, file::folder(&self.output))
-            .await?
-            .no_snapshot
-        {
+        let attempt = watch::Attempt {
+            folder: file::folder(&self.output),
+            held: Revision(0),
+            is_last: true,
+            on_received: &|| (),
+        };
+        if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
             tracing::warn!(
                 "the keys were read in pages, so the file has no users and no history: {why}"
             );

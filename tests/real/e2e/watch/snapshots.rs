@@ -5,7 +5,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::{SOON, clusters, endpoints, fill, wait_logged};
-use crate::harness::{Cluster, SlowLink, Source, Syncer, Version, eventually};
+use crate::harness::zookeeper::Relay;
+use crate::harness::{
+    Cluster, SlowLink, Source, Syncer, Version, assert_aligned, eventually, put_last, seed,
+    wait_in_sync,
+};
 
 /// The transfer would take 40 s.
 async fn defragments_during_transfer(source: Source) -> Result<()> {
@@ -53,4 +57,43 @@ async fn a_slow_download_does_not_block_a_defragmentation() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_transfer_to_the_learner_does_not_block_a_defragmentation() -> Result<()> {
     Box::pin(defragments_during_transfer(Source::Raft)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<()> {
+    let (primary, mut standby) = clusters(Version::V3_6).await?;
+    put_last(&primary.client().await?).await?;
+    seed(&primary, &mut standby, &["--source=watch"]).await?;
+    for _ in 0..2 {
+        fill(&primary, 4).await?;
+    }
+    let link = SlowLink::to(&primary.client_endpoints()[0], 2_000_000).await?;
+    let relay = Relay::to(link.url.trim_start_matches("http://")).await?;
+    let mut syncer = Syncer::builder(&primary, &standby)?
+        .source(Source::Watch)
+        .env("ETCD_SYNCER_WATCH_CATCH_UP_MAX", "1")
+        .env(
+            "ETCD_SYNCER_PRIMARY_ENDPOINTS",
+            format!("http://{}", relay.address),
+        )
+        .args(["--snapshot-bytes-max=1000000"])
+        .spawn()?;
+    wait_logged(&syncer, "raise --snapshot-bytes-max").await?;
+    syncer.kill()?;
+    assert_eq!(
+        standby.client().await?.get("large/0", None).await?.count(),
+        0
+    );
+
+    syncer.respawn_with::<&str>([])?;
+    eventually("the download is under way", SOON, async || {
+        ensure!(syncer.data_dir().join("primary.db").metadata()?.len() > 1_000_000);
+        Ok(())
+    })
+    .await?;
+    relay.cut();
+    wait_logged(&syncer, "cannot get a snapshot of the primary").await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    ensure!(!syncer.log()?.contains("in pages"), "{}", syncer.log()?);
+    assert_aligned(&primary, &standby).await
 }
