@@ -57,7 +57,7 @@ pub(super) async fn drain(
     let Some(primary) = primary else {
         return Ok(brought);
     };
-    let fetched = Box::pin(fetch(primary, endpoint)).await;
+    let fetched = Box::pin(fetch(primary, endpoint, &held)).await;
     if let Err(error) = &fetched
         && missing == 0
         && held.is_whole()
@@ -163,7 +163,11 @@ async fn replay(
 }
 
 /// Saves the database of a member that may have no quorum.
-async fn fetch(primary: &Client, endpoint: &str) -> Result<NamedTempFile, Fatal> {
+async fn fetch(
+    primary: &Client,
+    endpoint: &str,
+    held: &Checkpoint,
+) -> Result<NamedTempFile, Fatal> {
     let failed = |error: std::io::Error| {
         let folder = std::env::temp_dir();
         let message = format!("cannot write to {} (see TMPDIR): {error}", folder.display());
@@ -174,6 +178,9 @@ async fn fetch(primary: &Client, endpoint: &str) -> Result<NamedTempFile, Fatal>
     let member = member.member(endpoint);
     let out = file.as_file().try_clone().map_err(failed)?;
     member.save(out).await?;
+    if held.is_watched() {
+        Box::pin(crate::watch::verify_saved(&member, file.as_file())).await?;
+    }
     Ok(file)
 }
 

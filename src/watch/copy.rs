@@ -16,6 +16,7 @@ use prost::Message as _;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::leases::UNKNOWN_TTL;
+use super::namespace::{sample, verify};
 use super::overlay::Overlay;
 use super::{Interruption, Reader, WatchedPrimary};
 use crate::client::{Cluster, Failure, SnapshotError, record};
@@ -110,7 +111,12 @@ impl WatchedPrimary {
         file: &File,
         attempt: Attempt<'_>,
     ) -> Result<Result<(), SnapshotError>, Interruption> {
+        if !self.sees_all_keys() {
+            let why = "only a part of the keys can be read".to_owned();
+            return Ok(Err(SnapshotError::Refused(why)));
+        }
         let head = self.head().await?;
+        let earlier = sample(&self.cluster, GetOptions::new()).await?;
         let contents = async {
             // On its own connection: on a slow link it would delay the reads of the watch.
             self.connect()
@@ -119,16 +125,21 @@ impl WatchedPrimary {
             (attempt.on_received)();
             contents_of(file).await
         };
-        Ok(contents.await.and_then(|contents| {
-            // Behind a load balancer. The installation would take it for a restored primary.
-            if contents.revision < attempt.held && attempt.held <= head {
-                return Err(SnapshotError::Failed(format!(
-                    "its member lags: it is at revision {}, and the standby at {}",
-                    contents.revision, attempt.held
-                )));
-            }
-            Ok(())
-        }))
+        let contents = match contents.await {
+            Ok(contents) => contents,
+            Err(why) => return Ok(Err(why)),
+        };
+        // Behind a load balancer. The installation would take it for a restored primary.
+        if contents.revision < attempt.held && attempt.held <= head {
+            return Ok(Err(SnapshotError::Failed(format!(
+                "its member lags: it is at revision {}, and the standby at {}",
+                contents.revision, attempt.held
+            ))));
+        }
+        match verify(&self.cluster, GetOptions::new(), &contents, earlier.kvs()).await {
+            Err(Interruption::Snapshot(why)) => Ok(Err(SnapshotError::Failed(why))),
+            verified => verified.map(Ok),
+        }
     }
 
     async fn read_pages(
@@ -204,7 +215,7 @@ pub(super) async fn save(
 }
 
 /// Reads a saved snapshot.
-async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
+pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
     let database = DbFile::of(file.try_clone()?)?;
     let reading = spawn_blocking(move || {
         snapshot::check_hash(&database)?;

@@ -29,6 +29,11 @@ pub enum Interruption {
     File(String),
     #[error("cannot get a snapshot of the primary: {0}")]
     Snapshot(String),
+    #[error(
+        "--primary-endpoints show only a part of the cluster's keys, as grpc-proxy does with \
+         --namespace: {0}"
+    )]
+    Namespace(String),
     #[error("the watch is closed until the standby has caught up: --receive-bytes-max is used up")]
     Full,
     #[error(

@@ -117,6 +117,7 @@ impl<'a> Follower<'a> {
                 }
                 Interruption::File(_)
                 | Interruption::Snapshot(_)
+                | Interruption::Namespace(_)
                 | Interruption::Compare(_)
                 | Interruption::NewHistory(_)
                 | Interruption::OtherCluster { .. } => return end,
@@ -206,6 +207,10 @@ impl<'a> Follower<'a> {
         if is_same == Some(true) {
             self.accept(revisions).await;
             return Ok(reader);
+        }
+        if is_same.is_none() {
+            drop(reader);
+            primary.check_visible(held, usize::MAX).await?;
         }
         Err(match is_same.is_some() && primary.keeps(previous).await? {
             true => Interruption::NewHistory(format!("its revision {held} has other events")),

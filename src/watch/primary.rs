@@ -28,6 +28,8 @@ pub struct WatchedPrimary {
     pub held_bytes_max: usize,
     /// The largest snapshot, or sum of pages, that is written to a file.
     pub snapshot_bytes_max: u64,
+    /// The endpoints are known to show only a namespace, so snapshots are of no use.
+    pub is_namespace: bool,
     client: Client,
     pub(super) scope: Scope,
     /// All keys, or the least range around the scope for a user who may not read all.
@@ -64,6 +66,7 @@ impl WatchedPrimary {
             progress: watch::Sender::default(),
             held_bytes_max: 256 << 20,
             snapshot_bytes_max: u64::MAX,
+            is_namespace: false,
             client: client.clone(),
             scope: scope.clone(),
             range,
@@ -90,12 +93,18 @@ impl WatchedPrimary {
 
     #[must_use]
     pub fn sees_all_keys(&self) -> bool {
-        self.range == all_keys()
+        self.range == all_keys() && !self.is_namespace
     }
 
-    /// The guarantees that are missing for want of the right to read all keys.
+    /// The guarantees that are missing if not all keys can be read.
     #[must_use]
     pub fn limits(&self) -> Option<&'static str> {
+        if self.is_namespace {
+            return Some(
+                "--primary-endpoints show only a namespace, so the standby has revisions of its \
+                 own, and a lost event shows only in a later audit",
+            );
+        }
         (!self.sees_all_keys()).then_some(
             "only the scope is watched, so the standby has revisions of its own, and a lost event \
              shows only in a later audit: let --primary-user read all keys",
@@ -249,7 +258,7 @@ async fn count(cluster: &Cluster, range: &KeyRange) -> Result<u64, Failure> {
         .unsigned_abs())
 }
 
-fn all_keys() -> KeyRange {
+pub(super) fn all_keys() -> KeyRange {
     KeyRange::from(Bytes::from_static(b"\0"))
 }
 

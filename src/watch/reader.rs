@@ -18,6 +18,9 @@ use crate::etcd::version::Version;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A watch that owes a revision and sends nothing for so many reads is given up.
 const SILENT_READS_MAX: u32 = 15;
+/// Few keys are cheap to read, so a revision that they lack is looked for after so many reads.
+const SILENT_READS_EARLY: u32 = 2;
+const FEW_KEYS: usize = 10_000;
 /// A watch that is this much further behind than at its start is losing ground.
 const SLIPPED_MAX: i64 = 20_000;
 /// grpc-proxy drops progress requests, and logs an error for each. None is sent once reads have had
@@ -119,7 +122,13 @@ impl Task {
             tokio::select! {
                 watched = watch.receive() => {
                     silent_reads = 0;
-                    self.accept(watched)?;
+                    if let Err(end) = self.accept(watched) {
+                        drop(watch);
+                        if let Interruption::Gap { last, .. } = end {
+                            primary.check_visible(Revision(last.0 + 1), usize::MAX).await?;
+                        }
+                        return Err(end);
+                    }
                 }
                 (asked, head) = &mut next_head => {
                     let head = head?;
@@ -188,6 +197,15 @@ impl Task {
         let behind = head.0 - self.sequence.last.0;
         if behind <= 0 {
             return Ok(());
+        }
+        let keys_max = match silent_reads {
+            SILENT_READS_EARLY => Some(FEW_KEYS),
+            SILENT_READS_MAX => Some(usize::MAX),
+            _ => None,
+        };
+        if let Some(keys_max) = keys_max.filter(|_| self.sequence.is_dense) {
+            let next = Revision(self.sequence.last.0 + 1);
+            self.primary.check_visible(next, keys_max).await?;
         }
         if silent_reads >= SILENT_READS_MAX {
             return Err(Interruption::Compare(format!(

@@ -38,6 +38,8 @@ enum Ending {
     Stopped,
     Halted(Halt),
     NewHistory(String),
+    /// The endpoints show only a namespace, which is followed like a prefix.
+    Namespace(String),
 }
 
 struct Stream<'a> {
@@ -48,12 +50,14 @@ struct Stream<'a> {
 }
 
 pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> Result<Exit, Fatal> {
+    let mut is_namespace = false;
     loop {
         let Some(mut primary) = turn.unless_stopped(Box::pin(meet(&turn, &client))).await else {
             return Ok(Exit::Ok);
         };
         primary.held_bytes_max = turn.config.receive_bytes_max;
         primary.snapshot_bytes_max = turn.config.snapshot_bytes_max;
+        primary.is_namespace = is_namespace;
         if !primary.sees_all_keys() {
             turn.config.replica.revisions = Revisions::Any;
         }
@@ -81,6 +85,12 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             Ending::Stopped => return dumped.map(|()| Exit::Ok),
             Ending::Halted(halt) => halt.clone(),
             Ending::NewHistory(why) => Halt::new(Exit::Halted, why),
+            Ending::Namespace(why) => {
+                tracing::warn!("{why}; following that part, without snapshots");
+                is_namespace = true;
+                turn.board.clear();
+                continue;
+            }
         };
         if let Some(halt) = turn.superseded(&mut replica, &halt).await {
             return Ok(turn.halted(halt).await);
@@ -214,6 +224,9 @@ impl Stream<'_> {
             (End::Closed, Some(why @ Interruption::NewHistory(_))) => {
                 Break(Ending::NewHistory(why.to_string()))
             }
+            (End::Closed, Some(why @ Interruption::Namespace(_))) => {
+                Break(Ending::Namespace(why.to_string()))
+            }
             (End::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
                 Break(Ending::Halted(Halt::new(Exit::ClusterMismatch, &why)))
             }
@@ -251,7 +264,7 @@ impl Stream<'_> {
                     is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
                     on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
                 };
-                let copied = self.primary.copy(file.as_file(), attempt).await?;
+                let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
                 if let Some(reason) = &copied.no_snapshot {
                     tracing::warn!(
                         reason,
@@ -265,6 +278,9 @@ impl Stream<'_> {
                 Ok(copied) => break copied,
                 Err(error @ Interruption::NewHistory(_)) => {
                     return Break(Ending::NewHistory(error.to_string()));
+                }
+                Err(error @ Interruption::Namespace(_)) => {
+                    return Break(Ending::Namespace(error.to_string()));
                 }
                 Err(error) => {
                     failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use etcd_client::{Client, ConnectOptions, Permission};
+use etcd_client::{Client, ConnectOptions, GetOptions, Permission};
 
-use super::{SOON, clusters, comparisons, wait_logged};
+use super::{SOON, clusters, comparisons, said, wait_logged};
 use crate::harness::{
-    Cluster, GrpcProxy, Source, Syncer, Version, eventually, put_last, wait_in_sync, wait_phase,
+    Cluster, GrpcProxy, Source, Syncer, Version, connect, put_last, wait_in_sync, wait_phase,
 };
 
 fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Result<Syncer> {
@@ -136,4 +136,47 @@ async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
         .wait_status("the reason", SOON, is_reported)
         .await
         .map(drop)
+}
+
+/// The standby's keys, without the program's own.
+async fn names(standby: &Cluster) -> Result<Vec<String>> {
+    let from = Some(GetOptions::new().with_from_key());
+    let found = standby.client().await?.get("a", from).await?;
+    let names = found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned()));
+    names.collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
+    let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
+    tenant.put("a", "", None).await?;
+    all.put("theirs/secret", "", None).await?;
+    let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
+    wait_logged(&syncer, "a snapshot has other keys than a read").await?;
+    tenant.put("b", "", None).await?;
+    all.put("theirs/secret", "", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    assert_eq!(names(&standby).await?, ["a", "b"]);
+
+    // A new process meets a gap, and then a revision that never comes.
+    let endpoints = format!("--primary-endpoints={}", proxy.url);
+    for is_gap in [true, false] {
+        tenant.put("b", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        syncer.kill()?;
+        all.put("theirs/secret", "", None).await?;
+        if is_gap {
+            tenant.delete("a", None).await?;
+        }
+        syncer.respawn_with([&endpoints])?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
+        assert_eq!(names(&standby).await?, ["b"]);
+    }
+
+    let (is_done, text) = said("promote", &standby, &["--yes", "--force", &endpoints]).await?;
+    ensure!(is_done && text.contains("--namespace"), "{text}");
+    assert_eq!(names(&standby).await?, ["b"]);
+    Ok(())
 }
