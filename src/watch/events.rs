@@ -18,10 +18,22 @@ const EVENT_BYTES: usize = 200;
 pub enum Interruption {
     #[error("the primary does not answer at --primary-endpoints: {0}")]
     Lost(String),
+    #[error(
+        "the primary serves reads, but a watch does not open ({0}): restart a proxy in between, or \
+         set --primary-endpoints to the members themselves"
+    )]
+    NoWatch(String),
     #[error("the primary refuses: {0}")]
     Refused(String),
     #[error("cannot copy the primary to a file: {0}")]
     File(String),
+    #[error("cannot get a snapshot of the primary: {0}")]
+    Snapshot(String),
+    #[error(
+        "--primary-endpoints show only a part of the cluster's keys, as grpc-proxy does with \
+         --namespace: {0}"
+    )]
+    Namespace(String),
     #[error("the watch is closed until the standby has caught up: --receive-bytes-max is used up")]
     Full,
     #[error(

@@ -108,11 +108,16 @@ impl<'a> Follower<'a> {
                 Interruption::Gap { last, .. } if last_gap.replace(last) == Some(last) => {
                     return end;
                 }
-                Interruption::Gap { .. } | Interruption::Lost(_) | Interruption::Refused(_) => {
+                Interruption::Gap { .. }
+                | Interruption::Lost(_)
+                | Interruption::NoWatch(_)
+                | Interruption::Refused(_) => {
                     self.primary.cluster.leave_endpoint();
                     sleep(backoff.next_wait()).await;
                 }
                 Interruption::File(_)
+                | Interruption::Snapshot(_)
+                | Interruption::Namespace(_)
                 | Interruption::Compare(_)
                 | Interruption::NewHistory(_)
                 | Interruption::OtherCluster { .. } => return end,
@@ -123,7 +128,15 @@ impl<'a> Follower<'a> {
     /// The life of one watch.
     async fn session(&self, reader: Option<Reader>) -> Result<Infallible, Interruption> {
         let (primary, held, asked) = (self.primary, self.mirror().revision(), Instant::now());
-        let head = primary.head().await?;
+        let mut reader = reader.filter(|reader| reader.start <= held);
+        let head = primary.head().await;
+        if head.is_err() {
+            // The watch that was open during a copy may have the last revisions of a lost primary.
+            while let Some(reader) = reader.as_mut().filter(|reader| reader.has_more()) {
+                self.accept(reader.take().await?).await;
+            }
+        }
+        let head = head?;
         if head < held {
             return Err(Interruption::NewHistory(format!(
                 "it is at revision {head}, and the standby holds {held}"
@@ -133,7 +146,7 @@ impl<'a> Follower<'a> {
         primary
             .progress
             .send_modify(|progress| progress.note_head(head, asked));
-        let mut reader = match reader.filter(|reader| reader.start <= held) {
+        let mut reader = match reader {
             Some(reader) => reader,
             None => self.resume(held, head).await?,
         };
@@ -194,6 +207,10 @@ impl<'a> Follower<'a> {
         if is_same == Some(true) {
             self.accept(revisions).await;
             return Ok(reader);
+        }
+        if is_same.is_none() {
+            drop(reader);
+            primary.check_visible(held, usize::MAX).await?;
         }
         Err(match is_same.is_some() && primary.keeps(previous).await? {
             true => Interruption::NewHistory(format!("its revision {held} has other events")),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use etcd_client::{GetOptions, GetResponse};
+use etcd_client::{GetOptions, GetResponse, ResponseHeader};
 use tokio::sync::watch;
 
 use super::{Interruption, Progress};
-use crate::client::{Cluster, Failure, Role, alarm_of};
+use crate::client::{Cluster, Failure, Role, Watch, alarm_of};
 use crate::config::Client;
-use crate::etcd::ids::{ClusterId, Revision};
+use crate::etcd::ids::{ClusterId, MemberId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::freeze;
 use crate::pipeline::scope::Scope;
@@ -26,6 +26,10 @@ pub struct WatchedPrimary {
     pub progress: watch::Sender<Progress>,
     /// The watch is closed when this much is received and not yet written.
     pub held_bytes_max: usize,
+    /// The largest snapshot, or sum of pages, that is written to a file.
+    pub snapshot_bytes_max: u64,
+    /// The endpoints are known to show only a namespace, so snapshots are of no use.
+    pub is_namespace: bool,
     client: Client,
     pub(super) scope: Scope,
     /// All keys, or the least range around the scope for a user who may not read all.
@@ -61,6 +65,8 @@ impl WatchedPrimary {
             cluster: Arc::new(cluster),
             progress: watch::Sender::default(),
             held_bytes_max: 256 << 20,
+            snapshot_bytes_max: u64::MAX,
+            is_namespace: false,
             client: client.clone(),
             scope: scope.clone(),
             range,
@@ -87,28 +93,41 @@ impl WatchedPrimary {
 
     #[must_use]
     pub fn sees_all_keys(&self) -> bool {
-        self.range == all_keys()
+        self.range == all_keys() && !self.is_namespace
     }
 
-    /// The guarantees that are missing for want of the right to read all keys.
+    /// The guarantees that are missing if not all keys can be read.
     #[must_use]
     pub fn limits(&self) -> Option<&'static str> {
+        if self.is_namespace {
+            return Some(
+                "--primary-endpoints show only a namespace, so the standby has revisions of its \
+                 own, and a lost event shows only in a later audit",
+            );
+        }
         (!self.sees_all_keys()).then_some(
             "only the scope is watched, so the standby has revisions of its own, and a lost event \
              shows only in a later audit: let --primary-user read all keys",
         )
     }
 
-    /// The revision by a linearizable read, so the member in use has it, too.
+    /// The revision by a linearizable read.
     pub async fn head(&self) -> Result<Revision, Interruption> {
-        let about = self.cluster.about_by(self.range.start()).await?;
-        if about.cluster != self.id {
-            return Err(Interruption::OtherCluster {
-                found: about.cluster,
-                expected: self.id,
-            });
+        Ok(self.head_with_member().await?.1)
+    }
+
+    /// The same with the member that responded, which has every entry committed before the call.
+    pub(super) async fn head_with_member(&self) -> Result<(MemberId, Revision), Interruption> {
+        let counted = GetOptions::new().with_count_only();
+        let response = self.cluster.get(self.range.start(), counted).await?;
+        let Some(header) = response.header() else {
+            return Err(Interruption::Lost("a response has no header".to_owned()));
+        };
+        let (found, expected) = (ClusterId(header.cluster_id()), self.id);
+        if found != expected {
+            return Err(Interruption::OtherCluster { found, expected });
         }
-        Ok(Revision(about.revision))
+        Ok((member_of(Some(header)), Revision(header.revision())))
     }
 
     /// Looks for a freeze, which no event shows. Also keeps the lag known while no watch is open,
@@ -137,7 +156,25 @@ impl WatchedPrimary {
 
     /// Opens a watch and closes it; the revision then.
     pub async fn try_watch(&self) -> Result<Revision, Interruption> {
-        Ok(self.cluster.watch(&self.range, None).await?.1)
+        Ok(self.open_watch(None).await?.1)
+    }
+
+    /// Tells a watch that does not open from a primary that does not respond at all.
+    pub(super) async fn open_watch(
+        &self,
+        from: Option<Revision>,
+    ) -> Result<(Watch, Revision), Interruption> {
+        match self
+            .cluster
+            .watch(&self.range, from)
+            .await
+            .map_err(Interruption::from)
+        {
+            Err(Interruption::Lost(why)) if self.head().await.is_ok() => {
+                Err(Interruption::NoWatch(why))
+            }
+            opened => opened,
+        }
     }
 
     /// None if the revision is compacted.
@@ -162,6 +199,15 @@ impl WatchedPrimary {
             .read_at(&self.range, revision, GetOptions::new().with_count_only())
             .await?;
         Ok(answer.map(|answer| usize::try_from(answer.count()).unwrap_or_default()))
+    }
+
+    /// The current number of keys in these ranges.
+    pub async fn count_in(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
+        let mut keys = 0;
+        for range in ranges {
+            keys += count(&self.cluster, range).await?;
+        }
+        Ok(keys)
     }
 
     pub(super) async fn keeps(&self, revision: Revision) -> Result<bool, Failure> {
@@ -195,19 +241,35 @@ impl WatchedPrimary {
     }
 }
 
-fn all_keys() -> KeyRange {
+pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
+    MemberId(header.map_or(0, ResponseHeader::member_id))
+}
+
+/// Linearizable: a member may lag, and grpc-proxy serves other reads from a cache shared by all
+/// users.
+async fn count(cluster: &Cluster, range: &KeyRange) -> Result<u64, Failure> {
+    let options = GetOptions::new()
+        .with_range(range.request_end())
+        .with_count_only();
+    Ok(cluster
+        .get(range.start(), options)
+        .await?
+        .count()
+        .unsigned_abs())
+}
+
+pub(super) fn all_keys() -> KeyRange {
     KeyRange::from(Bytes::from_static(b"\0"))
 }
 
 async fn readable(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure> {
-    let all = [all_keys()];
-    let denied = match cluster.count(&all).await {
+    let denied = match count(cluster, &all_keys()).await {
         Err(failure) if failure.is_denied() => failure,
         counted => return counted.map(|_| all_keys()),
     };
     // Several watches would have no common order, and would tear revisions apart.
     let parts = scope.parts().map(|(part, _)| part.clone());
     let hull = parts.reduce(|hull, part| hull.hull(&part)).ok_or(denied)?;
-    cluster.count(std::slice::from_ref(&hull)).await?;
+    count(cluster, &hull).await?;
     Ok(hull)
 }

@@ -21,19 +21,25 @@ use crate::ledger::checkpoint::{self, RecordedSource};
 use crate::pipeline::resolve::Rules;
 use crate::pipeline::{self, Judge};
 use crate::replica::standby::Etcd;
-use crate::replica::{End, Input, Replica, Revisions, state_file};
+use crate::replica::{End, Input, Replica, Revisions};
 use crate::status::Phase;
-use crate::watch::{Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target};
+use crate::watch::{
+    Attempt, Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target,
+};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 /// Comparisons that follow each other closely are spaced out, up to this.
 const COMPARE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// After so many failed snapshots, a copy is read in pages.
+const SNAPSHOT_ATTEMPTS: u32 = 3;
 
 enum Ending {
     Stopped,
     Halted(Halt),
     NewHistory(String),
+    /// The endpoints show only a namespace, which is followed like a prefix.
+    Namespace(String),
 }
 
 struct Stream<'a> {
@@ -44,11 +50,14 @@ struct Stream<'a> {
 }
 
 pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> Result<Exit, Fatal> {
+    let mut is_namespace = false;
     loop {
         let Some(mut primary) = turn.unless_stopped(Box::pin(meet(&turn, &client))).await else {
             return Ok(Exit::Ok);
         };
         primary.held_bytes_max = turn.config.receive_bytes_max;
+        primary.snapshot_bytes_max = turn.config.snapshot_bytes_max;
+        primary.is_namespace = is_namespace;
         if !primary.sees_all_keys() {
             turn.config.replica.revisions = Revisions::Any;
         }
@@ -71,13 +80,17 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
             never = Box::pin(turn.answer_promotions()) => match never {},
             never = Box::pin(turn.signal_leader_contact()) => match never {},
         };
-        if let Some(path) = &turn.config.dump_state {
-            state_file::write(path, replica.state())?;
-        }
+        let dumped = turn.dump_state(&replica);
         let halt = match &ending {
-            Ending::Stopped => return Ok(Exit::Ok),
+            Ending::Stopped => return dumped.map(|()| Exit::Ok),
             Ending::Halted(halt) => halt.clone(),
             Ending::NewHistory(why) => Halt::new(Exit::Halted, why),
+            Ending::Namespace(why) => {
+                tracing::warn!("{why}; following that part, without snapshots");
+                is_namespace = true;
+                turn.board.clear();
+                continue;
+            }
         };
         if let Some(halt) = turn.superseded(&mut replica, &halt).await {
             return Ok(turn.halted(halt).await);
@@ -211,6 +224,9 @@ impl Stream<'_> {
             (End::Closed, Some(why @ Interruption::NewHistory(_))) => {
                 Break(Ending::NewHistory(why.to_string()))
             }
+            (End::Closed, Some(why @ Interruption::Namespace(_))) => {
+                Break(Ending::Namespace(why.to_string()))
+            }
             (End::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
                 Break(Ending::Halted(Halt::new(Exit::ClusterMismatch, &why)))
             }
@@ -234,6 +250,7 @@ impl Stream<'_> {
             replica.checkpoint().index,
             Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX),
         );
+        let (held, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
             phase.send_replace(Phase::Installing(Some(format!(
                 "copying the primary: {why}"
@@ -241,7 +258,19 @@ impl Stream<'_> {
             sleep(wait).await;
             let copying = async {
                 let file = copy_file(folder)?;
-                let copied = self.primary.copy(file.as_file(), folder).await?;
+                let attempt = Attempt {
+                    folder,
+                    held,
+                    is_last: failed_snapshots + 1 >= SNAPSHOT_ATTEMPTS,
+                    on_received: &|| drop(phase.send_replace(Phase::Installing(None))),
+                };
+                let copied = Box::pin(self.primary.copy(file.as_file(), attempt)).await?;
+                if let Some(reason) = &copied.no_snapshot {
+                    tracing::warn!(
+                        reason,
+                        "no snapshot: the keys were read in pages, without history"
+                    );
+                }
                 let target = target(file.path(), index)?;
                 Ok::<_, Interruption>((file, copied.reader, target))
             };
@@ -250,13 +279,18 @@ impl Stream<'_> {
                 Err(error @ Interruption::NewHistory(_)) => {
                     return Break(Ending::NewHistory(error.to_string()));
                 }
-                Err(error) => why = error.to_string(),
+                Err(error @ Interruption::Namespace(_)) => {
+                    return Break(Ending::Namespace(error.to_string()));
+                }
+                Err(error) => {
+                    failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
+                    why = error.to_string();
+                }
             }
             tracing::warn!(reason = why, "cannot copy the primary, retrying");
             self.primary.cluster.leave_endpoint();
             wait = backoff.next_wait();
         };
-        phase.send_replace(Phase::Installing(None));
         match Box::pin(replica.install(target, Rules::newest())).await {
             Ok(()) => Continue(reader),
             Err(error) if error.is_new_history() => Break(Ending::NewHistory(error.to_string())),

@@ -7,17 +7,22 @@
 pub mod codec;
 mod connection;
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use tokio::time::timeout;
 
 pub use connection::{Connection, Disconnect};
 
 use super::path;
 use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
-use codec::{Read, ReadOutcome, Request, UNIMPLEMENTED};
+use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// Reads in one request. The server holds several copies of a reply while it builds it.
 const MULTI_READ_MAX: usize = 8;
+/// Servers before 3.4.6 never respond to a request that they do not know.
+const ADD_WATCH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How to reach an ensemble.
 #[derive(Clone, Debug)]
@@ -27,6 +32,8 @@ pub struct Ensemble {
     pub chroot: Bytes,
     pub tls: Option<Tls>,
     pub login: Option<Credentials>,
+    /// A larger response ends the connection before it is read.
+    pub frame_bytes_max: usize,
 }
 
 /// How a server reports changes.
@@ -35,7 +42,7 @@ pub enum Watches {
     /// 3.6 and later: one watch for a whole tree. These servers also have `multiRead`.
     #[default]
     Recursive,
-    /// 3.4 and 3.5: each read sets a watch that fires once.
+    /// 3.4, 3.5, and servers with `WatchManagerOptimized`: each read sets a watch that fires once.
     OneShot,
 }
 
@@ -70,7 +77,8 @@ impl Ensemble {
     }
 
     async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {
-        let mut connection = Connection::open(server, self.tls.as_ref(), zxid).await?;
+        let mut connection =
+            Connection::open(server, self.tls.as_ref(), zxid, self.frame_bytes_max).await?;
         if let Some(user) = &self.login {
             connection.call(Request::login(user)).await?.success()?;
         }
@@ -92,13 +100,16 @@ impl Ensemble {
         };
         for root in roots {
             let request = Request::add_watch(&path::absolute(&self.chroot, root));
-            let reply = session.connection.call(request).await?;
-            if reply.code == UNIMPLEMENTED {
+            let reply = timeout(ADD_WATCH_TIMEOUT, session.connection.call(request)).await;
+            let reply = reply.ok().transpose()?;
+            let Some(reply) =
+                reply.filter(|it| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&it.code))
+            else {
                 // A server may hang up after a request that it does not know.
                 session.connection = self.log_in(server, zxid).await?;
                 session.watches = Watches::OneShot;
                 break;
-            }
+            };
             reply.success()?;
         }
         session.sync().await?;

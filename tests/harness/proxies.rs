@@ -1,0 +1,95 @@
+//! What may stand between the program and a cluster.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::folder::Folder;
+use super::{Cluster, Process, connect, eventually, free_port};
+
+/// `etcd grpc-proxy`, which sends each request to the next of its endpoints.
+pub struct GrpcProxy {
+    pub url: String,
+    // Dropped before the folder.
+    _process: Process,
+    _folder: Folder,
+}
+
+impl GrpcProxy {
+    /// In front of all members of a cluster without TLS.
+    pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
+        let (folder, address) = (Folder::new("proxy")?, format!("127.0.0.1:{}", free_port()?));
+        let mut command = Command::new(&cluster.binaries()?.etcd);
+        command
+            .args(["grpc-proxy", "start", "--listen-addr", &address])
+            .args(["--advertise-client-url", &address])
+            .args(["--endpoints", &cluster.client_endpoints().join(",")])
+            .arg("--data-dir")
+            .arg(folder.path())
+            .args(args);
+        let process = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;
+        let url = format!("http://{address}");
+        eventually("the proxy responds", Duration::from_secs(30), async || {
+            Ok(connect(&[&url]).await?.get("-", None).await?)
+        })
+        .await?;
+        Ok(Self {
+            url,
+            _process: process,
+            _folder: folder,
+        })
+    }
+}
+
+/// Forwards each connection at a limited rate. Dropping it closes them.
+pub struct SlowLink {
+    pub url: String,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl SlowLink {
+    pub async fn to(url: &str, bytes_per_second: u32) -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let target = url.trim_start_matches("http://").to_owned();
+        let url = format!("http://{}", listener.local_addr()?);
+        let task = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((near, _)) = listener.accept().await {
+                connections.spawn(carry(near, target.clone(), bytes_per_second));
+            }
+        });
+        Ok(Self {
+            url,
+            _task: AbortOnDropHandle::new(task),
+        })
+    }
+}
+
+/// The end of one direction closes the connection, which both ends see.
+async fn carry(near: TcpStream, target: String, rate: u32) -> Result<()> {
+    let far = TcpStream::connect(target).await?;
+    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    tokio::select! {
+        ended = pump(near_in, far_out, rate) => ended,
+        ended = pump(far_in, near_out, rate) => ended,
+    }
+}
+
+async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, rate: u32) -> Result<()> {
+    let mut buffer = vec![0; 16 << 10];
+    to.as_ref().set_nodelay(true)?;
+    loop {
+        let bytes = from.read(&mut buffer).await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        to.write_all(&buffer[..bytes]).await?;
+        tokio::time::sleep(Duration::from_secs(bytes as u64) / rate).await;
+    }
+}

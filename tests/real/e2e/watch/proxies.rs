@@ -1,0 +1,182 @@
+//! A primary behind `etcd grpc-proxy`.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::{Client, ConnectOptions, GetOptions, Permission};
+
+use super::{SOON, clusters, comparisons, said, wait_logged};
+use crate::harness::{
+    Cluster, GrpcProxy, Source, Syncer, Version, connect, put_last, wait_in_sync, wait_phase,
+};
+
+fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Result<Syncer> {
+    Syncer::builder(both.0, both.1)?
+        .source(Source::Watch)
+        .args([format!("--primary-endpoints={}", proxy.url)])
+        .args(args)
+        .spawn()
+}
+
+/// Under load, followers are always a few entries behind. Entries without a revision raise the
+/// lead of the index that the next member is held to.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_is_noticed_behind_a_balancer_and_a_lagging_member_is_not_one() -> Result<()> {
+    let start = |members| {
+        Cluster::builder(Version::V3_6)
+            .members(members)
+            .no_fsync()
+            .start()
+    };
+    let (mut primary, standby) = tokio::try_join!(start(3), start(1))?;
+    let backup = tempfile::NamedTempFile::new()?;
+    primary.save(0, backup.path()).await?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    let mut syncer = through(&proxy, (&primary, &standby), &["--watch-poll-every=100ms"])?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let leader = primary.leader().await?;
+    let (mut client, late) = (primary.client_of(leader).await?, (leader + 1) % 3);
+    for _ in 0..8 {
+        primary.pause(late)?;
+        for _ in 0..30 {
+            client.lease_grant(600, None).await?;
+            put_last(&client).await?;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        primary.resume(late)?;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
+
+    syncer.kill()?;
+    let bump = ["--bump-revision=1000000", "--mark-compacted"];
+    primary.restore_with(backup.path(), &bump).await?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    syncer.respawn_with([format!("--primary-endpoints={}", proxy.url)])?;
+    wait_phase(&mut syncer, "halted").await?;
+    ensure!(
+        syncer.log()?.contains("log is too short"),
+        "{}",
+        syncer.log()?
+    );
+    Ok(())
+}
+
+/// Enables auth, with a user `app` who may read `app/`. Returns root's client.
+async fn enable_auth(primary: &Cluster) -> Result<Client> {
+    let mut client = primary.client().await?;
+    for name in ["root", "app"] {
+        client.role_add(name).await?;
+        client.user_add(name, "secret", None).await?;
+        client.user_grant_role(name, name).await?;
+    }
+    let prefix = Permission::read("app/").with_prefix();
+    client.role_grant_permission("app", prefix).await?;
+    client.auth_enable().await?;
+    root(&primary.client_endpoints()[0]).await
+}
+
+async fn root(url: &str) -> Result<Client> {
+    let login = ConnectOptions::new().with_user("root", "secret");
+    Ok(Client::connect([url], Some(login)).await?)
+}
+
+fn as_user(user: &str, proxy: &GrpcProxy, both: (&Cluster, &Cluster)) -> Result<Syncer> {
+    Syncer::builder(both.0, both.1)?
+        .source(Source::Watch)
+        .env("ETCD_SYNCER_PRIMARY_PASSWORD", "secret")
+        .args([
+            "--include-prefix=app/",
+            "--primary-user",
+            user,
+            "--primary-endpoints",
+            &proxy.url,
+        ])
+        .spawn()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    let mut root = enable_auth(&primary).await?;
+    root.put("app/a", "", None).await?;
+    let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
+    for round in 0..3 {
+        let put = root.put("other", "", None).await?;
+        let revision = put.header().map_or(0, |header| header.revision());
+        if round > 0 {
+            root.compact(revision, None).await?;
+        }
+        let is_current = |status: &serde_json::Value| {
+            status["not_in_sync"].is_null() && status["revision"]["primary"] == revision
+        };
+        let status = syncer.wait_status("in sync", SOON, is_current).await?;
+        assert_eq!(status["source"]["figures"]["comparisons"], 0);
+    }
+    Ok(())
+}
+
+/// The proxy opens every watch with the token of its first watcher.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().extra_args(["--auth-token-ttl=2"]).start();
+    let (primary, standby) = tokio::try_join!(primary, cluster().start())?;
+    let proxy = GrpcProxy::start(&primary, &[]).await?;
+    enable_auth(&primary).await?;
+    let _first_watcher = root(&proxy.url).await?.watch("other", None).await?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
+    let is_reported = |status: &serde_json::Value| {
+        let why = status["not_in_sync"].to_string();
+        why.contains("serves reads, but a watch does not open")
+    };
+    syncer
+        .wait_status("the reason", SOON, is_reported)
+        .await
+        .map(drop)
+}
+
+/// The standby's keys, without the program's own.
+async fn names(standby: &Cluster) -> Result<Vec<String>> {
+    let from = Some(GetOptions::new().with_from_key());
+    let found = standby.client().await?.get("a", from).await?;
+    let names = found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned()));
+    names.collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
+    let (primary, standby) = clusters(Version::V3_6).await?;
+    let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
+    let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
+    tenant.put("a", "", None).await?;
+    all.put("theirs/secret", "", None).await?;
+    let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
+    wait_logged(&syncer, "a snapshot has other keys than a read").await?;
+    tenant.put("b", "", None).await?;
+    all.put("theirs/secret", "", None).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    assert_eq!(names(&standby).await?, ["a", "b"]);
+
+    // A new process meets a gap, and then a revision that never comes.
+    let endpoints = format!("--primary-endpoints={}", proxy.url);
+    for is_gap in [true, false] {
+        tenant.put("b", "", None).await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        syncer.kill()?;
+        all.put("theirs/secret", "", None).await?;
+        if is_gap {
+            tenant.delete("a", None).await?;
+        }
+        syncer.respawn_with([&endpoints])?;
+        assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
+        assert_eq!(names(&standby).await?, ["b"]);
+    }
+
+    let (is_done, text) = said("promote", &standby, &["--yes", "--force", &endpoints]).await?;
+    ensure!(is_done && text.contains("--namespace"), "{text}");
+    assert_eq!(names(&standby).await?, ["b"]);
+    Ok(())
+}
