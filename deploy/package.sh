@@ -26,7 +26,7 @@ unit=lib/systemd/system/etcd-syncer.service
 install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
 install -D -m 644 -t "$tree/$doc" "$deploy/../LICENSE" "$deploy"/etcd-syncer.{yaml,service}
-cp -r --no-preserve=mode "$deploy"/{guide,runbooks,monitoring,kubernetes} "$tree/$doc/"
+cp -r --no-preserve=mode "$deploy"/{guide,runbooks,monitoring,kubernetes,haproxy} "$tree/$doc/"
 "$native" man-pages "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}

@@ -3,12 +3,14 @@
 #
 #   tests/setup.sh build    protoc
 #   tests/setup.sh lint     also the linters
-#   tests/setup.sh          protoc, openssl, four releases of etcd, two of ZooKeeper, promtool
+#   tests/setup.sh          protoc, openssl, HAProxy, socat, four releases of etcd, two of ZooKeeper, promtool
 #
 # Debian's packages are installed only for root. Other users are told the command.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
+# Where Debian installs haproxy.
+PATH=$PATH:/usr/sbin
 
 # Arguments: PROGRAM:PACKAGE...
 need() {
@@ -36,7 +38,7 @@ case ${1:-all} in
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
   all)
-    need curl:curl openssl:openssl "${java[@]}"
+    need curl:curl openssl:openssl haproxy:haproxy socat:socat "${java[@]}"
     "$here/etcd/install.sh"
     "$here/zookeeper/install.sh"
     "$here/monitoring/install.sh"

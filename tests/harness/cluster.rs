@@ -1,12 +1,14 @@
 //! A cluster of real etcd members on the loopback address.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use etcd_client::{Client, StatusResponse};
 
 use super::binaries::{Binaries, Version};
+use super::certificates::Authority;
 use super::client::{connect, remember_access};
 use super::folder::Folder;
 use super::member::{Flags, Member, READY_WITHIN};
@@ -24,6 +26,7 @@ pub struct ClusterBuilder {
     members: usize,
     name_suffix: &'static str,
     login: Option<Login>,
+    ca: Option<Arc<Authority>>,
     flags: Flags,
 }
 
@@ -46,6 +49,13 @@ impl ClusterBuilder {
     #[must_use]
     pub fn secured(mut self, login: Login) -> Self {
         self.login = Some(login);
+        self
+    }
+
+    /// The CA of a secured cluster, if it shares one with another cluster.
+    #[must_use]
+    pub fn signed_by(mut self, ca: &Arc<Authority>) -> Self {
+        self.ca = Some(Arc::clone(ca));
         self
     }
 
@@ -135,7 +145,9 @@ impl ClusterBuilder {
 
     fn prepare(&self, binaries: &Binaries) -> Result<Cluster> {
         let folder = Folder::new("cluster")?;
-        let security = self.login.map(|login| Security::new(folder.path(), login));
+        let security = self
+            .login
+            .map(|login| Security::new(folder.path(), login, self.ca.clone()));
         let security = security.transpose()?.map(Box::new);
         let members = (0..self.members)
             .map(|i| {
@@ -178,6 +190,7 @@ impl Cluster {
             members: 1,
             name_suffix: "",
             login: None,
+            ca: None,
             flags: Flags {
                 token: String::new(),
                 log_level: "info".to_owned(),

@@ -32,6 +32,7 @@ mod cluster;
 mod command;
 mod compare;
 mod folder;
+mod haproxy;
 mod http;
 mod interrupt;
 mod ledger;
@@ -46,6 +47,7 @@ mod process;
 mod restore;
 mod scene;
 mod security;
+mod sites;
 mod source;
 pub mod state;
 mod syncer;
@@ -68,6 +70,7 @@ pub use compare::{
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,
     read_leases, read_standby_leases, wait_same, wait_same_keys_and_values,
 };
+pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
@@ -79,6 +82,7 @@ pub use ports::free_port;
 pub use process::Process;
 pub use scene::{End, Scene};
 pub use security::{LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
+pub use sites::Sites;
 pub use source::Source;
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use terminal::Terminal;

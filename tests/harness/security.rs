@@ -1,6 +1,7 @@
 //! Clusters with TLS on every URL and auth enabled.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use etcd_client::{Certificate, Client, Identity, TlsOptions};
@@ -31,7 +32,7 @@ const ROOT: &str = "root";
 /// The CA of one cluster, and who its users are.
 #[derive(Debug)]
 pub struct Security {
-    pub ca: Authority,
+    pub ca: Arc<Authority>,
     pub login: Login,
     folder: PathBuf,
 }
@@ -44,12 +45,15 @@ pub struct Access {
 }
 
 impl Security {
-    /// A new CA, whose files are in `folder`.
+    /// Writes the files of `ca`, or of a new CA, to `folder`.
     ///
     /// # Errors
     /// If they can't be written.
-    pub fn new(folder: &Path, login: Login) -> Result<Self> {
-        let ca = Authority::new("CA of the cluster")?;
+    pub fn new(folder: &Path, login: Login, ca: Option<Arc<Authority>>) -> Result<Self> {
+        let ca = match ca {
+            Some(ca) => ca,
+            None => Arc::new(Authority::new("CA of the cluster")?),
+        };
         ca.write(&folder.join("ca.crt"))?;
         ca.revoke(&[REVOKED], &folder.join("revoked.crl"))?;
         let folder = folder.to_owned();

@@ -51,6 +51,8 @@ fn packages_hold_all_that_an_installation_needs() -> Result<()> {
                 "share/doc/etcd-syncer/etcd-syncer.yaml",
                 "standby-endpoints",
             ),
+            ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
+            ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
         ] {

@@ -10,6 +10,7 @@ mod differential;
 mod drained;
 mod emptied;
 mod failover;
+mod haproxy;
 mod harmless;
 mod history;
 mod hostile;

@@ -1,0 +1,172 @@
+//! HAProxy with the files of `deploy/haproxy`, in front of two secured clusters.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, GetOptions, Permission, UserAddOptions};
+use rustix::process::Signal;
+
+use super::client::{connect, remember_access};
+use super::cluster::Cluster;
+use super::command::STREAM;
+use super::folder::Folder;
+use super::poll::eventually;
+use super::ports::free_port;
+use super::process::{Process, read_log};
+
+const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/haproxy");
+const USER: &str = "haproxy";
+const SOON: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub struct Haproxy {
+    process: Option<Process>,
+    folder: Folder,
+    etcdctl: PathBuf,
+    address: String,
+}
+
+impl Haproxy {
+    /// Configures it for three members of `a` and of `b`, which share a CA, and creates its user in
+    /// `a` with the permissions that the guide lists.
+    pub async fn configure(a: &Cluster, b: &Cluster) -> Result<Self> {
+        let haproxy = Self {
+            process: None,
+            folder: Folder::new("haproxy")?,
+            etcdctl: a.binaries()?.etcdctl.clone(),
+            address: format!("127.0.0.1:{}", free_port()?),
+        };
+        let security = a.security().context("the cluster is not secured")?;
+        remember_access(haproxy.url(), security.access(true)?);
+        create_user(a.client().await?).await?;
+        let files = security.issue(USER)?;
+
+        let path = |path: &Path| path.display().to_string();
+        let mut changes = vec![
+            ("/etc/haproxy/etcd/ca.crt", security.ca_file()),
+            ("/etc/haproxy/etcd/haproxy.crt", path(&files.cert)),
+            ("/etc/haproxy/etcd/haproxy.key", path(&files.key)),
+            ("/etc/haproxy", SHIPPED.to_owned()),
+            ("/run/haproxy", path(haproxy.folder.path())),
+            (
+                "/var/lib/etcd-route/active default",
+                format!("{} {STREAM}", path(&haproxy.state_file())),
+            ),
+            ("bind :2379", format!("bind {}", haproxy.address)),
+            // It runs as the user of the test.
+            (" user haproxy", String::new()),
+            (" group haproxy", String::new()),
+        ];
+        for (cluster, members) in [
+            (a, ["10.0.1.1:2379", "10.0.1.2:2379", "10.0.1.3:2379"]),
+            (b, ["10.0.2.1:2379", "10.0.2.2:2379", "10.0.2.3:2379"]),
+        ] {
+            for (i, member) in members.into_iter().enumerate() {
+                changes.push((member, cluster.client_address(i)?));
+            }
+        }
+        let mut config = std::fs::read_to_string(Path::new(SHIPPED).join("haproxy.cfg"))?;
+        for (old, new) in changes {
+            ensure!(config.contains(old), "haproxy.cfg has no {old:?}");
+            config = config.replace(old, &new);
+        }
+        std::fs::write(haproxy.folder.path().join("haproxy.cfg"), config)?;
+        Ok(haproxy)
+    }
+
+    /// Starts it, or stops it and starts it again, without waiting for it.
+    pub fn restart(&mut self) -> Result<()> {
+        self.stop();
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
+        let path = path.chain(std::env::split_paths(&inherited));
+        let mut command = Command::new("haproxy");
+        command
+            .arg("-f")
+            .arg(self.folder.path().join("haproxy.cfg"))
+            .env(
+                "PATH",
+                std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
+            );
+        let process = Process::spawn("haproxy", command, &self.folder.path().join("log"));
+        self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
+        Ok(())
+    }
+
+    /// Stops it with SIGTERM: SIGKILL would leave its script running.
+    pub fn stop(&mut self) {
+        let Some(mut process) = self.process.take() else {
+            return;
+        };
+        let began = Instant::now();
+        // The signal is lost if it arrives before the master has installed its handlers.
+        while process.signal(Signal::TERM).is_ok() && began.elapsed() < SOON {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// What `systemctl reload haproxy` does.
+    pub fn reload(&mut self) -> Result<()> {
+        let process = self.process.as_mut().context("HAProxy is stopped")?;
+        process.signal(Signal::USR2)
+    }
+
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub fn url(&self) -> String {
+        format!("https://{}", self.address)
+    }
+
+    pub fn state_file(&self) -> PathBuf {
+        self.folder.path().join("active")
+    }
+
+    /// Its output and that of its script, over restarts.
+    pub fn log(&self) -> String {
+        read_log(&self.folder.path().join("log")).unwrap_or_default()
+    }
+
+    /// A client that logs in as root.
+    pub async fn client(&self) -> Result<Client> {
+        connect(&[self.url()]).await
+    }
+
+    /// The id of the cluster that a new connection reaches.
+    pub async fn reached(&self) -> Result<u64> {
+        let local = GetOptions::new().with_serializable();
+        let response = self.client().await?.get("any", Some(local)).await?;
+        Ok(response.header().context("no header")?.cluster_id())
+    }
+
+    /// Waits until new connections reach this cluster.
+    pub async fn wait_for(&self, cluster: &Cluster) -> Result<()> {
+        let id = cluster.cluster_id().await?;
+        let waiting = eventually("HAProxy routes to the cluster", SOON, async || {
+            ensure!(self.reached().await? == id, "it routes to the other one");
+            Ok(())
+        });
+        waiting.await.with_context(|| self.log())
+    }
+}
+
+impl Drop for Haproxy {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+async fn create_user(mut client: Client) -> Result<()> {
+    client.role_add(USER).await?;
+    for key in ["checkpoint", "open"] {
+        let read = Permission::read(format!("-etcd-syncer-meta-/{STREAM}/{key}"));
+        client.role_grant_permission(USER, read).await?;
+    }
+    let options = UserAddOptions::new().with_no_pwd();
+    client.user_add(USER, "", Some(options)).await?;
+    client.user_grant_role(USER, USER).await?;
+    Ok(())
+}

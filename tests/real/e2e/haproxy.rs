@@ -1,0 +1,182 @@
+//! The files of `deploy/haproxy` with real HAProxy, TLS and auth.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::WatchStream;
+use tokio::time::{sleep, timeout};
+
+use crate::harness::{Cluster, Haproxy, Sites, Version, eventually, halfway, on};
+
+const SOON: Duration = Duration::from_secs(20);
+/// Long enough for several polls of the script.
+const A_WHILE: Duration = Duration::from_millis(1_500);
+
+/// A connection through HAProxy that is not opened again when it closes.
+struct Session(WatchStream);
+
+impl Session {
+    async fn open(haproxy: &Haproxy) -> Result<Self> {
+        let mut client = haproxy.client().await?;
+        let mut stream = client.watch("never written", None).await?;
+        stream.message().await?.context("no watch was created")?;
+        Ok(Self(stream))
+    }
+
+    async fn closes_within(&mut self, time: Duration) -> bool {
+        matches!(timeout(time, self.0.message()).await, Ok(Err(_) | Ok(None)))
+    }
+}
+
+/// Restarts HAProxy and connects without a pause. The first connection to succeed must reach `cluster`.
+async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()> {
+    let id = cluster.cluster_id().await?;
+    haproxy.restart()?;
+    let began = Instant::now();
+    while began.elapsed() < SOON {
+        if let Ok(reached) = haproxy.reached().await {
+            ensure!(reached == id, "wrong cluster: {}", haproxy.log());
+            return Ok(());
+        }
+    }
+    bail!("no route: {}", haproxy.log())
+}
+
+/// No connection succeeds until the script has logged this text.
+async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
+    let began = Instant::now();
+    while began.elapsed() < SOON {
+        let is_logged = haproxy.log()[logged..].contains(text);
+        let reached = haproxy.reached().await;
+        ensure!(reached.is_err(), "{reached:x?}: {}", haproxy.log());
+        if is_logged {
+            return Ok(());
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    bail!("no {text:?} in {}", haproxy.log())
+}
+
+/// Restarts HAProxy with this state file. It must route nowhere, for this reason.
+async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &str) -> Result<()> {
+    haproxy.stop();
+    match state {
+        Some(state) => std::fs::write(haproxy.state_file(), state)?,
+        None => std::fs::remove_file(haproxy.state_file())?,
+    }
+    let logged = haproxy.log().len();
+    haproxy.restart()?;
+    refuses_until(haproxy, logged, &format!("routing to none: {reason}")).await
+}
+
+/// A script that may no longer read the keys reports that, and leaves the clients where they are.
+async fn lose_permission(sites: &Sites) -> Result<()> {
+    let mut session = Session::open(&sites.haproxy).await?;
+    let mut root = sites.primary.client().await?;
+    root.user_revoke_role("haproxy", "haproxy").await?;
+    eventually("the script reports the error", SOON, async || {
+        let log = sites.haproxy.log();
+        ensure!(log.contains("cannot query cluster a"), "{log}");
+        Ok(())
+    })
+    .await?;
+    ensure!(!session.closes_within(A_WHILE).await, "it was closed");
+    root.user_grant_role("haproxy", "haproxy").await?;
+    eventually("the standby has the role again", SOON, async || {
+        let log = sites.haproxy.log();
+        ensure!(log.contains("cluster b responds again"), "{log}");
+        Ok(())
+    })
+    .await
+}
+
+/// Sessions stay on the frozen primary until the standby opens, and no longer.
+async fn switch(sites: &Sites) -> Result<()> {
+    let mut session = Session::open(&sites.haproxy).await?;
+    let args = sites.args()?;
+    let args = Vec::from_iter(args.iter().map(String::as_str));
+    let switching = halfway("switch", &sites.standby, &args, "froze the primary").await?;
+    ensure!(!session.closes_within(A_WHILE).await, "closed too early");
+    let (is_done, output) = switching.finish().await?;
+    ensure!(is_done, "{output}");
+    ensure!(session.closes_within(SOON).await, "{}", sites.haproxy.log());
+    sites.haproxy.wait_for(&sites.standby).await?;
+    sites.haproxy.client().await?.put("moved", "", None).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_follow_a_switchover_and_the_way_back() -> Result<()> {
+    on(&[Version::V3_6], async |version| {
+        let mut sites = Box::pin(Sites::start(version, &[])).await?;
+        restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+
+        // A session of the process before a reload would miss the move.
+        let mut session = Session::open(&sites.haproxy).await?;
+        sites.haproxy.reload()?;
+        ensure!(session.closes_within(SOON).await, "it outlived the reload");
+        sites.haproxy.wait_for(&sites.primary).await?;
+
+        switch(&sites).await?;
+
+        // An instance that was stopped during the switchover.
+        sites.haproxy.stop();
+        std::fs::write(sites.haproxy.state_file(), "a 0\n")?;
+        restart_reaches(&mut sites.haproxy, &sites.standby).await?;
+
+        sites.standby.kill_all()?;
+        restart_refuses(&mut sites.haproxy, Some("a 0\n"), "cluster a is frozen").await?;
+        sites.standby.revive().await?;
+        sites.haproxy.wait_for(&sites.standby).await?;
+
+        let mut session = Session::open(&sites.haproxy).await?;
+        Box::pin(sites.turn_around()).await?;
+        ensure!(!session.closes_within(A_WHILE).await, "closed by --back");
+        switch(&sites).await?;
+
+        // Both clusters have the open key now.
+        sites.haproxy.stop();
+        std::fs::remove_file(sites.haproxy.state_file())?;
+        restart_reaches(&mut sites.haproxy, &sites.standby).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
+    on(&[Version::V3_5], async |version| {
+        let mut sites = Box::pin(Sites::start(version, &[])).await?;
+        lose_permission(&sites).await?;
+        let follower = (sites.primary.leader().await? + 1) % 3;
+        sites.primary.kill(follower)?;
+        for _ in 0..6 {
+            let reached = sites.haproxy.reached().await;
+            reached.context("one member of three is down")?;
+        }
+
+        sites.primary.kill_all()?;
+        let reason = "cluster a does not respond";
+        restart_refuses(&mut sites.haproxy, Some("a 0\n"), reason).await?;
+        sites.run("promote", &[]).await?;
+        sites.haproxy.wait_for(&sites.standby).await?;
+
+        // Nothing freezes the lost primary, so only HAProxy keeps clients away from it.
+        sites.syncer.kill()?;
+        let mut session = Session::open(&sites.haproxy).await?;
+        sites.primary.revive().await?;
+        sites.primary.client().await?.put("stray", "", None).await?;
+        ensure!(!session.closes_within(A_WHILE).await, "it moved back");
+
+        let logged = sites.haproxy.log().len();
+        sites.standby.kill_all()?;
+        refuses_until(&sites.haproxy, logged, "Server etcd/b3 is DOWN").await?;
+        let state = std::fs::read_to_string(sites.haproxy.state_file())?;
+        let reason = "cluster b does not respond";
+        restart_refuses(&mut sites.haproxy, Some(&state), reason).await?;
+        restart_refuses(&mut sites.haproxy, None, "cannot tell").await?;
+
+        sites.standby.revive().await?;
+        restart_reaches(&mut sites.haproxy, &sites.standby).await
+    })
+    .await
+}
