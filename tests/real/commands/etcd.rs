@@ -223,6 +223,10 @@ impl Scene<'_> {
             "etcdctl --user root role grant-permission syncer read \"\" --from-key",
             "etcdctl --user root user add syncer",
             "etcdctl --user root user grant-role syncer syncer",
+            "etcdctl --user root role add haproxy",
+            "etcdctl --user root role grant-permission haproxy read -- -etcd-syncer-meta-/default/open",
+            "etcdctl --user root user add haproxy --no-password",
+            "etcdctl --user root user grant-role haproxy haproxy",
         ] {
             self.run(command, &[]).await?;
         }
