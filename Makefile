@@ -58,6 +58,7 @@ bench: setup
 	$(CARGO) test --release --test bench -- $(BENCH)
 
 soak: setup
+	@tests/setup.sh soak
 	CGO_ENABLED=0 go -C tests/soak/kubernetes/clients vet -trimpath .
 	$(CARGO) test --release --test soak -- --test-threads=1 --nocapture
 	ETCD_SYNCER_TEST_RELEASES=all \

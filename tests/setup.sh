@@ -3,6 +3,7 @@
 #
 #   tests/setup.sh build    protoc
 #   tests/setup.sh lint     also the linters
+#   tests/setup.sh soak     PostgreSQL, Patroni, a Kubernetes control plane (needs micromamba)
 #   tests/setup.sh          protoc, openssl, HAProxy, socat, four releases of etcd, two of ZooKeeper, promtool
 #
 # Debian's packages are installed only for root. Other users are told the command.
@@ -37,6 +38,11 @@ case ${1:-all} in
     cd "$here/lint"
     [ node_modules -nt package-lock.json ] || npm ci --no-audit --no-fund
     ;;
+  soak)
+    need pg_ctlcluster:postgresql
+    "$here/patroni/install.sh"
+    "$here/kubernetes/control-plane.sh"
+    ;;
   all)
     need curl:curl openssl:openssl haproxy:haproxy socat:socat "${java[@]}"
     "$here/etcd/install.sh"
@@ -44,7 +50,7 @@ case ${1:-all} in
     "$here/monitoring/install.sh"
     ;;
   *)
-    echo "usage: $0 [build|lint]" >&2
+    echo "usage: $0 [build|lint|soak]" >&2
     exit 64
     ;;
 esac

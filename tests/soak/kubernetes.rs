@@ -1,7 +1,7 @@
 //! A Kubernetes API server with what connects to it (informers, a controller, a leader election),
 //! moved to the standby. The clients are in `kubernetes/clients/`, a program in Go.
 
-mod api_server;
+pub(crate) mod api_server;
 mod forwarder;
 mod guide;
 mod machine;

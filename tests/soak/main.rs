@@ -29,6 +29,7 @@ mod kills;
 mod kubernetes;
 mod ledger;
 mod lost;
+mod moves;
 mod network;
 mod partitions;
 mod program;

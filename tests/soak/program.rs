@@ -1,7 +1,7 @@
 //! Clients in Go, with the libraries that programs in the field have. They obey lines, and answer
 //! each with one of JSON.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -11,6 +11,15 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 pub(crate) const ANSWERS_WITHIN: Duration = Duration::from_secs(240);
+
+/// Runs an installation script of this repository, and returns the directory that it prints.
+pub(crate) async fn install(script: &str) -> Result<PathBuf> {
+    let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    let child = install.stdout(Stdio::piped()).spawn()?;
+    let output = child.wait_with_output().await?;
+    ensure!(output.status.success(), "{script}: {}", output.status);
+    Ok(String::from_utf8(output.stdout)?.trim_end().into())
+}
 
 /// Runs `go` in a folder below `tests/soak`.
 pub(crate) async fn go(folder: &str, args: &[&str]) -> Result<()> {

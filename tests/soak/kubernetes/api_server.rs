@@ -1,17 +1,18 @@
 //! A real Kubernetes API server, and kubectl.
 
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Authority, Fatal, Process, Wanted, eventually, free_port};
+use crate::program::install;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";
 
-pub(super) struct ApiServer {
+pub(crate) struct ApiServer {
     // Dropped in this order: the process before its folder.
     process: Process,
     folder: tempfile::TempDir,
@@ -25,17 +26,17 @@ pub(super) async fn binaries() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_KUBERNETES") {
         return Ok(folder.into());
     }
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/install.sh");
-    let mut install = tokio::process::Command::new(script);
-    let output = install.stderr(Stdio::inherit()).output().await?;
-    ensure!(output.status.success(), "{script}: {}", output.status);
-    Ok(String::from_utf8(output.stdout)?.trim_end().into())
+    install("tests/kubernetes/install.sh").await
 }
 
 impl ApiServer {
     /// Starts one with these options for its etcd, and waits until it is ready.
     pub(super) async fn start(etcd: Vec<String>) -> Result<Self> {
-        let binaries = binaries().await?;
+        Self::start_from(binaries().await?, etcd).await
+    }
+
+    /// The same with the programs in this directory.
+    pub(crate) async fn start_from(binaries: PathBuf, etcd: Vec<String>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let authority = Authority::new("CA of Kubernetes")?;
         authority.write(&folder.path().join("ca.crt"))?;
@@ -86,8 +87,35 @@ impl ApiServer {
         ]
     }
 
+    /// The same as a kubeconfig file.
+    pub(crate) fn kubeconfig(&self) -> Result<PathBuf> {
+        let server = format!("https://127.0.0.1:{}", self.port);
+        let config = serde_json::json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "c", "cluster": {"server": server, "certificate-authority": "ca.crt"}}],
+            "users": [{"name": "u", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        let file = self.folder.path().join("kubeconfig");
+        std::fs::write(&file, config.to_string())?;
+        Ok(file)
+    }
+
+    /// The arguments with which curl posts this object. It is much lighter than kubectl.
+    pub(crate) fn curl_args(&self, path: &str, object: &str) -> Vec<String> {
+        let ca = self.folder.path().join("ca.crt").display().to_string();
+        let token = format!("Authorization: Bearer {TOKEN}");
+        let url = format!("https://127.0.0.1:{}{path}", self.port);
+        let args = [
+            "--fail", "--cacert", &ca, "-H", &token, "--json", object, &url,
+        ];
+        args.map(str::to_owned).to_vec()
+    }
+
     /// Runs kubectl, which must succeed; its stdout.
-    pub(super) async fn kubectl(&self, args: &[&str]) -> Result<String> {
+    pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
         let Output {
             status,
             stdout,

@@ -1,0 +1,148 @@
+//! A Kubernetes API server, two controller managers and two schedulers, with their default timeouts.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Move, SOON, TOUR, Writer, perform};
+use crate::harness::{Process, Sites, Version, Wanted, eventually};
+use crate::kubernetes::api_server::ApiServer;
+use crate::program::install;
+
+/// Longer than the lease of an election, 15 s, so that a second leader has time to appear.
+const OBSERVED: Duration = Duration::from_secs(20);
+
+/// An instance of a component. It leads from the moment that it logs so until it exits.
+struct Candidate {
+    process: Process,
+    _log: tempfile::NamedTempFile,
+}
+
+impl Candidate {
+    fn start(program: &Path, kubeconfig: &Path) -> Result<Self> {
+        let log = tempfile::NamedTempFile::new()?;
+        let mut command = Command::new(program);
+        command.arg("--secure-port=0");
+        command.arg("--kubeconfig").arg(kubeconfig);
+        let process = Process::spawn("a candidate", command, log.path())?;
+        Ok(Self { process, _log: log })
+    }
+
+    fn was_elected(&self) -> Result<bool> {
+        let log = self.process.log()?.to_lowercase();
+        Ok(log.contains("successfully acquired lease"))
+    }
+}
+
+/// Runs two instances and restarts a leader that exits, as a kubelet does. Returns only with an error.
+async fn supervise(program: PathBuf, kubeconfig: &Path, exits: &AtomicUsize) -> Result<()> {
+    let start = || Candidate::start(&program, kubeconfig);
+    let mut candidates = [start()?, start()?];
+    loop {
+        let mut leaders = 0;
+        for candidate in &candidates {
+            leaders += usize::from(candidate.was_elected()?);
+        }
+        for candidate in &mut candidates {
+            if candidate.process.exit_status()?.is_some() {
+                ensure!(candidate.was_elected()?, "{}", candidate.process.log_ends());
+                leaders = leaders.saturating_sub(1);
+                exits.fetch_add(1, Ordering::Relaxed);
+                *candidate = start()?;
+            }
+        }
+        ensure!(leaders < 2, "two leaders of {}", program.display());
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn create(api: &ApiServer, object: &Value) -> Result<()> {
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, object.to_string())?;
+    let file = format!("--filename={}", file.path().display());
+    let args = ["create", "--validate=false", &file];
+    api.kubectl(&args).await.map(drop)
+}
+
+/// Creates a Deployment, and waits until the controller manager has made its pod and the scheduler
+/// has placed it.
+async fn deploy(api: &ApiServer, name: &str) -> Result<()> {
+    let labels = json!({"app": name});
+    let pod = json!({
+        "containers": [{"name": "none", "image": "none"}],
+        // The node has no kubelet, so it is never ready.
+        "tolerations": [{"operator": "Exists"}],
+    });
+    let deployment = json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": name},
+        "spec": {
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": pod},
+        },
+    });
+    create(api, &deployment).await?;
+    let selector = format!("--selector=app={name}");
+    let args = ["get", "pods", &selector, "-o=jsonpath={..nodeName}"];
+    eventually("one pod is scheduled", SOON, async || {
+        let nodes = api.kubectl(&args).await?;
+        ensure!(nodes == "node", "pods are on {nodes:?}");
+        Ok(())
+    })
+    .await
+}
+
+async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result<()> {
+    let node = json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": "node"},
+        "status": {"capacity": {"pods": "10"}},
+    });
+    create(api, &node).await?;
+    deploy(api, "before").await?;
+    let mut curl = tokio::process::Command::new("curl");
+    curl.args(["--max-time", "1"]).args(api.curl_args(
+        "/api/v1/namespaces/default/configmaps",
+        r#"{"metadata": {"generateName": "write-"}}"#,
+    ));
+    let writer = Writer::start(curl);
+    writer.wait_for_a_write().await?;
+    for (step, kind) in TOUR.into_iter().enumerate() {
+        let began = Box::pin(perform(sites, step)).await?;
+        sleep(OBSERVED).await;
+        let gap = writer.longest_gap(began).await?;
+        deploy(api, &format!("after-{step}")).await?;
+        let exits = exits.swap(0, Ordering::Relaxed);
+        println!("  Kubernetes: {gap:.1?} without writes; {exits} leaders exited");
+        ensure!(exits == 0 || kind == Move::Failover, "an election was lost");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn there_is_one_leader_across_moves() -> Result<()> {
+    let binaries = install("tests/kubernetes/control-plane.sh").await?;
+    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
+    let security = sites.primary.security().context("it is secured")?;
+    let files = security.issue_like(&Wanted::new("root", &[]), "kube-apiserver")?;
+    let etcd = vec![
+        format!("--etcd-servers={}", sites.haproxy.url()),
+        format!("--etcd-cafile={}", security.ca_file()),
+        format!("--etcd-certfile={}", files.cert.display()),
+        format!("--etcd-keyfile={}", files.key.display()),
+    ];
+    let api = ApiServer::start_from(binaries.clone(), etcd).await?;
+    let (kubeconfig, exits) = (api.kubeconfig()?, AtomicUsize::new(0));
+    tokio::select! {
+        failed = supervise(binaries.join("kube-controller-manager"), &kubeconfig, &exits) => failed,
+        failed = supervise(binaries.join("kube-scheduler"), &kubeconfig, &exits) => failed,
+        done = Box::pin(tour(&mut sites, &api, &exits)) => done,
+    }
+}

@@ -1,0 +1,123 @@
+//! Real applications behind the shipped HAProxy configuration, moved by one command at a time.
+
+mod control_plane;
+mod grpc_proxy;
+mod patroni;
+
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{AlarmAction, AlarmType};
+use tokio::process::Command;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::harness::{Sites, eventually};
+
+const SOON: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Move {
+    Switchover,
+    /// Kills the primary, promotes the standby, and starts the lost primary again.
+    Failover,
+}
+
+/// Each kind of move, and the way back after it.
+const TOUR: [Move; 4] = [
+    Move::Switchover,
+    Move::Switchover,
+    Move::Failover,
+    Move::Switchover,
+];
+
+/// Performs one step of [`TOUR`], and returns when the move began.
+async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
+    if step > 0 {
+        Box::pin(sites.turn_around()).await?;
+    }
+    let began = Instant::now();
+    let report = match TOUR[step] {
+        Move::Switchover => sites.run("switch", &[]).await?,
+        Move::Failover => {
+            sites.primary.kill_all()?;
+            sites.run("promote", &["--fence-primary"]).await?
+        }
+    };
+    let (kind, took, clients) = (TOUR[step], began.elapsed(), &report["clients"]);
+    println!("move {step}, {kind:?}: the command took {took:.1?}, clients {clients}");
+    sites.haproxy.wait_for(&sites.standby).await?;
+    if TOUR[step] == Move::Failover {
+        sleep(Duration::from_secs(10)).await;
+        sites.primary.revive().await?;
+        wait_frozen(sites).await?;
+    }
+    Ok(began)
+}
+
+async fn wait_frozen(sites: &Sites) -> Result<()> {
+    let frozen = eventually("the lost primary is frozen", SOON, async || {
+        let mut client = sites.primary.client().await?;
+        let raised = client
+            .alarm(AlarmAction::Get, AlarmType::None, None)
+            .await?;
+        let mut kinds = raised.alarms().iter().map(|alarm| alarm.alarm());
+        ensure!(kinds.any(|kind| kind == AlarmType::Corrupt), "no alarm");
+        Ok(())
+    });
+    frozen
+        .await
+        .with_context(|| sites.syncer.log().unwrap_or_default())
+}
+
+/// Runs a command that writes, with pauses of 100 ms, and records when it succeeded.
+struct Writer {
+    successes: Arc<Mutex<Vec<Instant>>>,
+    _task: JoinSet<()>,
+}
+
+impl Writer {
+    fn start(mut command: Command) -> Self {
+        let successes = Arc::<Mutex<Vec<Instant>>>::default();
+        let recorded = Arc::clone(&successes);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        command.kill_on_drop(true);
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            loop {
+                if command.status().await.unwrap().success() {
+                    recorded.lock().unwrap().push(Instant::now());
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+        Self {
+            successes,
+            _task: task,
+        }
+    }
+
+    fn count(&self) -> usize {
+        self.successes.lock().unwrap().len()
+    }
+
+    async fn wait_for_a_write(&self) -> Result<()> {
+        let before = self.count();
+        eventually("a write succeeds", SOON, async || {
+            ensure!(self.count() > before, "none so far");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits for one more write, and returns the longest time between two writes after `began`.
+    async fn longest_gap(&self, began: Instant) -> Result<Duration> {
+        self.wait_for_a_write().await?;
+        let successes = self.successes.lock().unwrap();
+        let pairs = successes.windows(2).filter(|pair| pair[1] > began);
+        let gaps = pairs.map(|pair| pair[1] - pair[0]);
+        gaps.max().context("only one write")
+    }
+}
