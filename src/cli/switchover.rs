@@ -142,7 +142,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
 
 pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
     if args.forget {
-        return forget(&args.common);
+        return forget(&args.common, args.force);
     }
     let mut options = Clusters {
         remains: Remains {
@@ -179,19 +179,28 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
     })
 }
 
-fn forget(args: &Common) -> Result<Exit, Fatal> {
-    let options = options(args)?;
+fn forget(args: &Common, force: bool) -> Result<Exit, Fatal> {
+    let options = Clusters {
+        force,
+        ..options(args)?
+    };
+    let runtime = super::runtime()?;
+    runtime.block_on(aloud(
+        "reading the promotion",
+        Box::pin(switchover::check_forget(&options)),
+    ))?;
     if args.dry_run {
         let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
         writeln!(io::stderr(), "ready    {what}").map_err(unwritten)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
-        let question = "Remove our records there? `etcd-syncer switch --back` needs them.";
+        let question = "Remove our records there? `etcd-syncer switch --back` needs them, and \
+                        so does the guard of the old primary.";
         confirm(question, "nothing was removed")?;
     }
     let forgetting = switchover::forget(&options, show);
-    super::runtime()?.block_on(aloud("removing our records", forgetting))?;
+    runtime.block_on(aloud("removing our records", forgetting))?;
     Ok(Exit::Ok)
 }
 
@@ -233,6 +242,10 @@ fn run(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> 
     }
     let looking = forecast(&options, &known, is_planned.then_some(course));
     let forecast = runtime.block_on(aloud("comparing what clients have seen", looking))?;
+    if let Some(hook) = &options.handover.on_open {
+        let command = hook.command.replace(char::is_control, " ");
+        writeln!(err, "on-open  {command}").map_err(unwritten)?;
+    }
     if args.dry_run {
         crate::replay::check_data_dirs(&options.remains.data_dirs)?;
         if args.json {

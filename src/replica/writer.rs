@@ -40,7 +40,7 @@ pub enum WriteError {
         .key.escaped()
     )]
     Fenced { key: Bytes, found: String },
-    #[error("the standby was promoted, and this stream has ended: stop this process")]
+    #[error("the standby was promoted, and this stream has ended")]
     Promoted,
     #[error(
         "the standby was emptied: its checkpoint {} is gone, and it has no record of a promotion; \

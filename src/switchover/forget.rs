@@ -7,10 +7,11 @@ use super::steps::{Done, Steps};
 use crate::client::{Cluster, Role};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::plan::auth::AuthCall;
+use crate::pipeline::plan::auth::{AuthCall, ROOT};
 use crate::pipeline::reserved;
+use crate::pipeline::resolve::User;
 use crate::replica::standby::{Auth as _, Etcd, Guard};
-use crate::replica::{is_replaceable, promoted_user};
+use crate::replica::{Promoting, is_replaceable, promoted_user};
 
 /// Removes the stream's records and our user. Without them the old primary cannot become a standby
 /// by receiving only the differences.
@@ -41,6 +42,33 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }
     Ok(())
+}
+
+/// Fails if etcd-syncer's user may be the only one with role root that can log in.
+pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
+    let (mut standby, _) = clusters.standby().await?;
+    let promotion = clusters.promotion(&mut standby).await?;
+    let Some(open) = promotion.filter(|(record, _)| record.is_open() && !clusters.force) else {
+        return Ok(());
+    };
+    if open.0.user.is_empty() {
+        return Ok(());
+    }
+    // Resuming a finished promotion only reads.
+    let promoted = Box::pin(Promoting::resume(standby, &clusters.stream, open)).await?;
+    let mut admins = promoted.state().auth().users().iter();
+    let locked_out = promoted.not_carried();
+    let can_log_in = |(name, user): (&String, &User)| {
+        let is_ours = *name == clusters.standby.user;
+        user.roles.iter().any(|role| role == ROOT) && !locked_out.contains(name) && !is_ours
+    };
+    if !locked_out.contains(ROOT) || admins.any(can_log_in) {
+        return Ok(());
+    }
+    let message = "the password of user root was not replicated, and this removes the only other \
+                   user with role root. First log in as that user and run `etcdctl user passwd \
+                   root`; then run this again with --force";
+    Err(Fatal::new(Exit::Failed, message))
 }
 
 async fn delete_records(

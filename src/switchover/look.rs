@@ -8,7 +8,8 @@ use super::survey::Survey;
 use super::{hook, still};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
-use crate::pipeline::freeze;
+use crate::pipeline::freeze::{self, GuardPolicy};
+use crate::pipeline::reserved;
 use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
@@ -39,7 +40,10 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
         || still::is_being_completed(&mut standby, &clusters.stream).await?;
     check(clusters, &known, will_be_whole)?;
     match is_open {
-        true => check_not_replaced(&mut standby).await?,
+        true => {
+            check_not_replaced(&mut standby).await?;
+            check_still_frozen(clusters, &known, &mut standby).await?;
+        }
         false => check_primary_is_lost(clusters, &known.primary, &mut standby).await?,
     }
     if clusters.handover.fences_primary && known.primary.takes_writes() {
@@ -68,6 +72,24 @@ async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
     let message = "the cluster at --standby-endpoints was promoted earlier, and a later switchover \
                    froze it: DO NOT CLEAR ITS ALARMS. To move clients to it again, first make it a \
                    standby with `etcd-syncer switch --back`";
+    Err(Fatal::new(Exit::Failed, message))
+}
+
+/// Fails if an old primary that is meant to stay frozen accepts writes.
+async fn check_still_frozen(
+    clusters: &Clusters,
+    known: &Assessment,
+    standby: &mut Etcd,
+) -> Result<(), Fatal> {
+    if clusters.handover.fences_primary || !known.primary.takes_writes() {
+        return Ok(());
+    }
+    let policy = standby.read(&reserved::guard_key(&clusters.stream)).await?;
+    if policy.is_none_or(|stored| GuardPolicy::decode(&stored.value) != GuardPolicy::Freeze) {
+        return Ok(());
+    }
+    let message = "SPLIT BRAIN: the standby is open, and the old primary accepts writes again. Stop \
+                   its members, or freeze it with `etcd-syncer promote --fence-primary`";
     Err(Fatal::new(Exit::Failed, message))
 }
 

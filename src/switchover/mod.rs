@@ -43,7 +43,7 @@ pub use caveats::{Caveat, caveats};
 pub use clusters::{Clusters, Handover, Remains};
 pub use drill::drill;
 pub use fetch::fetch_target;
-pub use forget::forget;
+pub use forget::{check_forget, forget};
 pub use frozen::{can_thaw, refuses_writes};
 pub use hold::hold_leases;
 pub use hook::HookReport;

@@ -109,7 +109,9 @@ async fn switch_alone(
     let prepared = (kept, verified, steps);
     let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, prepared);
     let mut report = Box::pin(opening).await?;
-    let seconds = began.elapsed().as_secs_f64();
+    // The standby is open while the hook runs.
+    let hook = report.on_open.as_ref().map_or(0.0, |hook| hook.seconds);
+    let seconds = began.elapsed().as_secs_f64() - hook;
     report.seconds_without_writes = before.is_empty().then_some(seconds);
     Ok(report)
 }

@@ -42,7 +42,7 @@ const POLL_WHILE_PROMOTED: Duration = Duration::from_millis(500);
 /// How long the standby may take to say whether a promotion is the cause of the end.
 const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// Each attempt to log in costs the cluster a bcrypt hash.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(20);
 /// A command whose signal has expired in a busy standby raises it again within this time.
 const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
 /// `switch --back` has finished when the checkpoint has not changed for this long.
@@ -194,23 +194,26 @@ impl Process {
                 if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
+                // Nothing is frozen without reading the permission.
+                page.keeps_frozen &= error.is_none();
                 page.error = error;
             });
             match read {
                 Ok(records) => return Some(records),
                 // A promotion replaces the stream's user, so one refusal is expected.
-                Err(Failure::Refused(why))
-                    if self.config.after_promotion == AfterPromotion::Exit =>
-                {
+                Err(Failure::Refused(why)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
-                        tracing::warn!(reason = why, "the old primary cannot be guarded");
-                        return None;
+                        if self.config.after_promotion == AfterPromotion::Exit {
+                            tracing::warn!(reason = why, "the old primary cannot be guarded");
+                            return None;
+                        }
+                        sleep(RETRY_REFUSED_AFTER).await;
                     }
                 }
                 Err(_) => refused_since = None,
             }
-            sleep(refused_since.map_or(POLL_WHILE_PROMOTED, |_| RETRY_AFTER)).await;
+            sleep(POLL_WHILE_PROMOTED).await;
         }
     }
 

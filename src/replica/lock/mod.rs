@@ -216,10 +216,16 @@ impl<S: Standby + Leases> Lock<S> {
 
     /// Gives the lock away, unless it may be another's already.
     pub async fn release(&mut self) {
-        if self.held.check(Instant::now()).is_ok()
-            && let Err(failure) = self.standby.revoke(&[self.lease]).await
-        {
-            tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
+        if self.held.check(Instant::now()).is_err() {
+            return;
+        }
+        match self.standby.revoke(&[self.lease]).await {
+            Ok(()) => {}
+            // As after every promotion, which removes the stream's user.
+            Err(Failure::Refused(why)) => tracing::debug!(why, "left the lock to expire"),
+            Err(failure) => {
+                tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
+            }
         }
     }
 }

@@ -216,3 +216,32 @@ async fn a_user_that_gains_role_root_is_named_before_and_after() -> Result<()> {
     ensure!(promoted["elevated_user"] == expected, "{promoted}");
     Ok(())
 }
+
+/// etcd 3.4 accepts no password hash.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
+    let cluster = |version| Cluster::builder(version).no_fsync().secured(Login::Both);
+    let (primary, standby) = tokio::try_join!(
+        cluster(Version::V3_6).start(),
+        cluster(Version::V3_4).start()
+    )?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    let promoted = report("promote", &standby, &["--yes", "--force"]).await?;
+    ensure!(
+        promoted["users_without_password"]
+            .to_string()
+            .contains("root"),
+        "{promoted}"
+    );
+    let refused = command("promote", &standby, &["--forget", "--dry-run"]).await?;
+    let said = String::from_utf8(refused.stderr)?;
+    ensure!(
+        !refused.status.success() && said.contains("user passwd"),
+        "{said}"
+    );
+    let forced = command("promote", &standby, &["--forget", "--force", "--yes"]).await?;
+    ensure!(forced.status.success(), "{forced:?}");
+    Ok(())
+}

@@ -152,7 +152,10 @@ async fn a_lock_whose_holder_stays_on_the_frozen_primary_has_one_holder() -> Res
         })
         .await?;
         let log = pair.syncer.log()?;
-        ensure!(!log.contains("ERROR"), "{log}");
+        ensure!(
+            !log.contains("ERROR") && !log.contains("stop this"),
+            "{log}"
+        );
         Ok(())
     })
     .await
@@ -174,6 +177,12 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
         // A restarted instance takes up the guard, also without the stream's former user.
         pair.syncer.kill()?;
         clear_alarms(&old, &both).await?;
+        let repeated = command("switch", &pair.standby, &pair.args(&[])).await?;
+        let said = String::from_utf8(repeated.stderr)?;
+        ensure!(
+            !repeated.status.success() && said.contains("SPLIT BRAIN"),
+            "{said}"
+        );
         pair.syncer.respawn()?;
         let status = pair.wait_guard("frozen", 1).await?;
         pair.assert_frozen().await?;
