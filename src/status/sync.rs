@@ -29,8 +29,8 @@ impl Page {
                 "yes: at index {} member {} had the standby's revision {}, {:.1} s ago",
                 proof.index, proof.member, proof.revision, proof.seconds_ago
             ),
-            (None, None) => "yes, by the leader's word only: with --primary-endpoints, and a user \
-                             who may read the members' status, the revisions are compared all the time"
+            (None, None) => "yes, by the leader's word only: give --primary-endpoints, with a \
+                user who may read the status, and the revisions are compared all the time"
                 .to_owned(),
         }
     }
@@ -443,8 +443,8 @@ mod tests {
         };
         assert_eq!(
             say(None),
-            "yes, by the leader's word only: with --primary-endpoints, and a user who may read the \
-             members' status, the revisions are compared all the time"
+            "yes, by the leader's word only: give --primary-endpoints, with a \
+                user who may read the status, and the revisions are compared all the time"
         );
         assert_eq!(
             say(Some(told(12, 7, now))),

@@ -282,7 +282,7 @@ impl Process {
             }
             if let Some((StreamRecord::Following(_), guard)) = &records.record {
                 unchanged = unchanged.filter(|(before, _)| before == guard);
-                let (_, since) = unchanged.get_or_insert_with(|| (guard.clone(), Instant::now()));
+                let (_, since) = unchanged.get_or_insert_with(|| (*guard, Instant::now()));
                 if records.is_locked || since.elapsed() > REJOINED_AFTER {
                     return true;
                 }

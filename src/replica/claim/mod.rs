@@ -318,7 +318,7 @@ impl Patience {
         if let Some(exit) = error.exit() {
             return Err(Fatal::new(exit, error));
         }
-        let what = format!("{error}; is it up at --standby-endpoints, and has it a quorum?");
+        let what = format!("{error}; is it up at --standby-endpoints?");
         if self.is_news(&what) {
             tracing::warn!("{what}");
         }
