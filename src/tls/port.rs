@@ -53,8 +53,8 @@ pub struct Port {
     refused: AtomicU64,
     /// The last error of each address, so that it is logged once.
     refusals: Mutex<HashMap<IpAddr, String>>,
-    /// Addresses that were compared with their certificate only to log a warning.
-    compared: Mutex<HashSet<IpAddr>>,
+    /// Addresses and the hosts of their certificates that were compared only to log a warning.
+    compared: Mutex<HashSet<(IpAddr, String)>>,
 }
 
 impl Port {
@@ -150,6 +150,7 @@ impl Port {
         let Some(certificate) = certificate else {
             return Ok(());
         };
+        let seen = (address, list(&certificate.hosts));
         let comparing = async move {
             match certificate.names_address(address).await {
                 true => Ok(()),
@@ -166,7 +167,7 @@ impl Port {
             return compared.map_err(|why| format!("{why}: refused (--peer-verify-client-san)"));
         }
         let mut compared = lock(&self.compared);
-        if compared.len() < REFUSALS_MAX && compared.insert(address) {
+        if compared.len() < REFUSALS_MAX && compared.insert(seen) {
             tokio::spawn(async move {
                 if let Err(why) = comparing.await {
                     tracing::warn!("{why}: accepted, as --peer-verify-client-san is not set");

@@ -8,7 +8,7 @@ use etcd_syncer::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 use tokio::time::timeout;
 
-use crate::fast::peer::client::{SOON, call, exchange, get, request};
+use crate::fast::peer::client::{SOON, Upload, call, exchange, get, parse, request};
 use crate::fast::peer::harness::{
     CLUSTER, Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing,
     raft_headers,
@@ -208,11 +208,17 @@ async fn a_body_beyond_the_limit_is_refused() {
         ..config()
     };
     let learner = Learner::joined_with(config, &[&member]).await;
-    let answer = learner
-        .posted_by(&member, "/raft", &vec![0; 100_001])
-        .await
-        .unwrap();
-    assert_eq!(answer.status, 413);
+    let headers = raft_headers(member.id);
+    let mut headers = borrowed(&headers);
+    let mut upload = Upload::begin(learner.address, "/raft", &headers).await;
+    assert!(upload.chunk(&vec![0; 100_001]).await);
+    assert_eq!(upload.answer().await.unwrap().status, 413);
+    // An announced length is refused without waiting for the body.
+    headers.push(("Content-Length", "100001"));
+    let mut head = request("GET", "/raft", &headers, b"");
+    head.splice(..3, *b"POST");
+    let answer = parse(&exchange(learner.address, &head).await);
+    assert_eq!(answer.unwrap().status, 413);
 }
 
 #[tokio::test]

@@ -7,8 +7,8 @@ use etcd_client::{PutOptions, Txn, TxnOp};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Syncer, Version, attach, command, eventually, paste, primary_args, wait_in_sync,
-    wait_same_keys_and_values,
+    Cluster, Login, Syncer, Version, Wanted, attach, command, eventually, paste, primary_args,
+    wait_in_sync, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -96,4 +96,48 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
         Ok(offered.context(said.clone())?.to_owned())
     });
     paste(&format!("`{} --dry-run`", offered.await?)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync();
+    let primary = cluster().secured(Login::Certificates);
+    let (primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let security = primary.security().context("not secured")?;
+    let url = format!("{}/raft/probing", syncer.peer_url());
+    let is_accepted = async |host: &str| {
+        let files = security.issue_like(&Wanted::new("peer", &[host]), host)?;
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args(["-sf", "--http1.1", "--cacert", &security.ca_file(), &url]);
+        curl.arg("--cert")
+            .arg(files.cert)
+            .arg("--key")
+            .arg(files.key);
+        anyhow::Ok(curl.output().await?.status.success())
+    };
+    ensure!(is_accepted("127.0.0.77").await?);
+    eventually("a warning", SOON, async || {
+        ensure!(syncer.log()?.contains("is for 127.0.0.77: accepted"));
+        Ok(())
+    })
+    .await?;
+    syncer.respawn_with(["--peer-verify-client-san"])?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    ensure!(is_accepted("127.0.0.1").await? && is_accepted("localhost").await?);
+    ensure!(!is_accepted("127.0.0.77").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_stream_and_a_silent_standby_are_told_apart() -> Result<()> {
+    let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
+    let drilled = command("drill", &standby, &[]).await?;
+    let said = String::from_utf8(drilled.stderr)?;
+    let id = standby.cluster_id().await?;
+    ensure!(said.contains(&format!("{id:x} has no stream")), "{said}");
+    standby.kill(0)?;
+    let promoted = command("promote", &standby, &["--dry-run"]).await?;
+    ensure!(promoted.status.code() == Some(2), "{promoted:?}");
+    Ok(())
 }

@@ -138,6 +138,13 @@ async fn a_lock_whose_holder_stays_on_the_frozen_primary_has_one_holder() -> Res
         ensure!(listed["id"] == format!("{:x}", leases[0]), "{status}");
         ensure!(listed["keys"] == serde_json::json!(["held"]), "{status}");
         ensure!(pair.syncer.metric("etcd_syncer_leases_left_behind").await? == 1.0);
+        let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
+        status.args(["status", "--listen-status", &pair.syncer.status_address()]);
+        let shown = String::from_utf8(status.output().await?.stdout)?;
+        ensure!(
+            shown.contains(&format!("lease {:x}: held", leases[0])),
+            "{shown}"
+        );
         tokio::time::sleep_until((opened + Duration::from_secs(15)).into()).await;
         let mut new = pair.standby.client().await?;
         ensure!(has_key(&mut new, "held").await?, "{}", pair.syncer.log()?);
