@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::harness::{
     Cluster, Keys, META_PREFIX, Stored, Version, Workload, at_one_revision, attach, attach_seeded,
-    cases, merged, read_keys, report, wait_phase,
+    cases, merged, read_keys, report, wait_in_sync, wait_phase,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -188,7 +188,10 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     let (primary, mut standby) = tokio::try_join!(primary, standby)?;
     let mut client = primary.client().await?;
     client.put("first", "", None).await?;
-    let syncer = attach_seeded(&primary, &mut standby).await?;
+    let mut syncer = attach_seeded(&primary, &mut standby).await?;
+    // A debug build on a busy machine replays some 90 revisions a second, and must not merge.
+    syncer.respawn_with(["--exact-replay-max=10m"])?;
+    wait_in_sync(&mut syncer, &primary).await?;
     let work = Workload::new(13).clients(8).operations(4_000).keys(200);
     let mut working = tokio::spawn(work.run_on(primary.client_endpoints()));
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -199,6 +202,7 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     (&mut working).await??;
     let (seen, before) = read_keys(&client).await?;
     let held = Held { seen, lock };
+    wait_in_sync(&mut syncer, &primary).await?;
     // These the client does not see any more.
     for number in 0..300 {
         client.put(format!("late/{number}"), "1", None).await?;
