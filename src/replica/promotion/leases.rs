@@ -10,6 +10,7 @@ use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::PromotionStep;
 use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
+use crate::replica::Signal;
 use crate::replica::WriteError;
 use crate::replica::kept::Kept;
 use crate::replica::leased::Attaching;
@@ -113,7 +114,8 @@ impl<S: Standby + Leases> Promoting<S> {
         if self.record.checkpoint.scope != Prefixes::default() {
             return Ok(());
         }
-        let ours = [lease_of(&self.stream), thaw_of(&self.stream)];
+        let command = Signal::Promoting.lease(&self.stream);
+        let ours = [lease_of(&self.stream), thaw_of(&self.stream), command];
         let others = others.into_iter().filter(|lease| !ours.contains(lease));
         let others: Vec<LeaseId> = others.collect();
         let found = self.standby().look(&others).await?;
