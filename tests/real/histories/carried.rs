@@ -10,6 +10,7 @@ use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer::pipeline::entry::Committed;
 use etcd_syncer::pipeline::reserved;
 use etcd_syncer::pipeline::resolve::DEFAULT_LEASE_TTL_MIN;
+use etcd_syncer::replica::Signal;
 use serde_json::Value;
 
 use crate::harness::ledger;
@@ -62,7 +63,9 @@ pub(crate) fn differences(
     let mut found = Vec::new();
     keys(&mut found, primary, &standby.keys);
     known(&mut found, primary, &standby.keys);
-    if !standby.leases.is_empty() {
+    // The stream's own signal outlives the process by two seconds.
+    let contact = Signal::LeaderContact.lease("test").0;
+    if standby.leases.keys().any(|lease| *lease != contact) {
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
     each(&mut found, "user", &users(primary), &users(standby));
