@@ -117,7 +117,8 @@ async fn replicate_and_guard(process: &Process) -> Result<Exit, Fatal> {
     }
 }
 
-/// Polls both clusters for the figures of the status page, until the tasks are dropped.
+/// Polls both clusters for the status page, and the member list for a watch, until the tasks are
+/// dropped.
 fn poll_clusters(Process { config, board, .. }: &Process) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let primary = || {
@@ -126,6 +127,9 @@ fn poll_clusters(Process { config, board, .. }: &Process) -> JoinSet<()> {
     };
     if let (Some(primary), Some(_)) = (primary(), config.source.peers()) {
         tasks.spawn(status::watch_log_kept(Arc::clone(board), primary));
+    }
+    if let SourceConfig::Watch(client, _) = &config.source {
+        tasks.spawn(watch::follow_members((**client).clone(), Arc::clone(board)));
     }
     let scope = Arc::clone(&config.replica.scope);
     let standby = config.standby.cluster(Role::STANDBY, Duration::ZERO);

@@ -52,9 +52,12 @@ impl Turn {
 
 /// The configured way to the primary, with the client URLs of members that have replaced others.
 pub(super) fn primary_client(config: &Config, board: &Board) -> Option<Client> {
-    let mut client = config.primary.clone()?;
+    Some(with_discovered(config.primary.clone()?, board))
+}
+
+pub(super) fn with_discovered(mut client: Client, board: &Board) -> Client {
     let discovered = board.discovered_endpoints.borrow().clone();
     let endpoints = discovered.into_iter().chain(client.endpoints);
     client.endpoints = endpoints.unique().collect();
-    Some(client)
+    client
 }

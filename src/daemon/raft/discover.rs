@@ -65,7 +65,7 @@ pub(super) async fn client_urls(
 }
 
 /// A URL that was not configured must not drop TLS: a password would be sent there.
-fn is_as_secure(url: &str, configured: &[String]) -> bool {
+pub(in crate::daemon) fn is_as_secure(url: &str, configured: &[String]) -> bool {
     let is_tls = |url: &str| url.starts_with("https://");
     is_tls(url) == configured.iter().any(|url| is_tls(url))
 }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
+pub(super) use self::discover::is_as_secure;
 use super::claim::Claimed;
 use super::turn::Turn;
 use crate::config::Peers;

@@ -1,5 +1,6 @@
 //! One turn of the watch source: follow, and compare where a watch cannot catch up. IO.
 
+mod members;
 mod signals;
 mod view;
 
@@ -10,9 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
 
+pub(super) use self::members::follow_members;
 use super::claim::Claimed;
 use super::data_dir::copy_file;
-use super::turn::Turn;
+use super::turn::{Turn, with_discovered};
 use crate::config::{Client, OnNewHistory, Watching};
 use crate::etcd::backoff::Backoff;
 use crate::etcd::ids::RaftIndex;
@@ -40,6 +42,8 @@ enum Ending {
     NewHistory(String),
     /// The endpoints show only a namespace, which is followed like a prefix.
     Namespace(String),
+    /// The members at the endpoints were replaced by others.
+    Moved,
 }
 
 struct Stream<'a> {
@@ -91,6 +95,10 @@ pub(super) async fn live(mut turn: Turn, client: Client, options: Watching) -> R
                 turn.board.clear();
                 continue;
             }
+            Ending::Moved => {
+                turn.board.clear();
+                continue;
+            }
         };
         if let Some(halt) = turn.superseded(&mut replica, &halt).await {
             return Ok(turn.halted(halt).await);
@@ -116,7 +124,8 @@ async fn meet(turn: &Turn, client: &Client) -> WatchedPrimary {
         .phase
         .send_replace(Phase::Joining("asking the primary".to_owned()));
     loop {
-        let why = match WatchedPrimary::meet(client, &turn.config.replica.scope).await {
+        let client = with_discovered(client.clone(), &turn.board);
+        let why = match WatchedPrimary::meet(&client, &turn.config.replica.scope).await {
             Ok(primary) => return primary,
             Err(why) => why,
         };
@@ -134,6 +143,18 @@ impl Stream<'_> {
             Some(found) => Box::pin(self.turn.take(found)).await,
             None => Ok(None),
         }
+    }
+
+    fn lacks_any(&self, discovered: &[String]) -> bool {
+        let endpoints = self.primary.cluster.endpoints();
+        discovered.iter().any(|url| !endpoints.contains(url))
+    }
+
+    /// Returns when members were found at other URLs than those of this stream.
+    async fn moved(&self) {
+        let mut discovered = self.turn.board.discovered_endpoints.subscribe();
+        // The board keeps the sender.
+        drop(discovered.wait_for(|urls| self.lacks_any(urls)).await);
     }
 
     async fn replicate(&self, replica: &mut Replica<Etcd>) -> Ending {
@@ -219,6 +240,13 @@ impl Stream<'_> {
                 self.primary.progress.send_modify(|progress| progress.error = error);
                 (following.await, Some(why))
             }
+            () = self.moved() => {
+                let end = following.await;
+                if matches!(end, End::Closed) {
+                    return Break(Ending::Moved);
+                }
+                (end, None)
+            }
         };
         match (end, interruption) {
             (End::Closed, Some(why @ Interruption::NewHistory(_))) => {
@@ -286,6 +314,9 @@ impl Stream<'_> {
                     failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
                     why = error.to_string();
                 }
+            }
+            if self.lacks_any(&self.turn.board.discovered_endpoints.borrow()) {
+                return Break(Ending::Moved);
             }
             tracing::warn!(reason = why, "cannot copy the primary, retrying");
             self.primary.cluster.leave_endpoint();

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use crate::harness::{
-    Cluster, Login, Version, attach, primary_args, wait_in_sync, wait_same_keys_and_values,
+    Cluster, GrpcProxy, Login, Source, Syncer, Version, attach, connect, primary_args,
+    wait_in_sync, wait_same_keys_and_values,
 };
 
 const SOON: Duration = Duration::from_secs(45);
@@ -56,5 +57,63 @@ async fn a_restarted_learner_finds_a_primary_whose_members_were_all_replaced() -
     for option in ["--primary-peer-urls", "--primary-endpoints"] {
         ensure!(log.contains(&format!("{option} is outdated")), "{log}");
     }
+    Ok(())
+}
+
+/// Longer than two polls of the member list.
+const POLLS: Duration = Duration::from_secs(5);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()> {
+    let cluster = || {
+        Cluster::builder(Version::V3_6)
+            .no_fsync()
+            .secured(Login::Both)
+    };
+    let primary = cluster().extra_args(["--strict-reconfig-check=false"]);
+    let (mut primary, standby) = tokio::try_join!(primary.start(), cluster().start())?;
+    let mut syncer = Syncer::builder(&primary, &standby)?
+        .source(Source::Watch)
+        .spawn()?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    for old in 0..2 {
+        let new = primary.add_member().await?;
+        tokio::time::sleep(POLLS).await;
+        primary.move_leader(new).await?;
+        primary.remove_member(primary.member_id(old)?).await?;
+        primary
+            .client()
+            .await?
+            .put("after", old.to_string(), None)
+            .await?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        wait_same_keys_and_values(&primary, &standby, SOON).await?;
+        let log = syncer.log()?;
+        let warnings = log.matches("--primary-endpoints is outdated").count();
+        ensure!(warnings == old + 1, "{log}");
+    }
+    Ok(())
+}
+
+/// Without a URL of its own to advertise, grpc-proxy passes the cluster's member list on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let proxy = GrpcProxy::start(&primary, &["--advertise-client-url="]).await?;
+    let listed = connect(&[&proxy.url]).await?.member_list().await?;
+    assert_eq!(
+        listed.members()[0].client_urls(),
+        primary.client_endpoints()
+    );
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
+    let mut syncer = builder.args(["--primary-endpoints", &proxy.url]).spawn()?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    tokio::time::sleep(POLLS).await;
+    drop(proxy);
+    primary.client().await?.put("after", "", None).await?;
+    tokio::time::sleep(POLLS).await;
+    assert_eq!(standby.client().await?.get("after", None).await?.count(), 0);
+    ensure!(!syncer.log()?.contains("is outdated"), "{}", syncer.log()?);
     Ok(())
 }

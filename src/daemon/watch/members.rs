@@ -1,0 +1,95 @@
+//! Follows the primary's member list, so that a watch outlives the configured members. IO.
+//!
+//! The list is used only if a configured URL has been in it. A proxy or a load balancer is never
+//! bypassed, even while it is down: it may show only a namespace, or be the only permitted path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{Cluster, Failure, Role};
+use crate::config::Client;
+use crate::daemon::raft::is_as_secure;
+use crate::daemon::turn::with_discovered;
+use crate::etcd::ids::ClusterId;
+use crate::status::Board;
+
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+/// A cluster and the client URLs of its voters.
+struct MemberList {
+    cluster: ClusterId,
+    urls: Vec<String>,
+}
+
+/// Publishes the members' URLs on the board when those in use are outdated. Runs until dropped.
+pub(in crate::daemon) async fn follow_members(configured: Client, board: Arc<Board>) {
+    let connect = |endpoints: Vec<String>| {
+        let client = Client {
+            endpoints,
+            ..configured.clone()
+        };
+        client.cluster(Role::PRIMARY, Duration::ZERO)
+    };
+    let mut in_use = connect(with_discovered(configured.clone(), &board).endpoints);
+    let mut known: Option<MemberList> = None;
+    loop {
+        match (read(&in_use).await, &known) {
+            (Ok(Some(list)), None) if list.urls.iter().any(|url| url == in_use.endpoint()) => {
+                known = Some(list);
+            }
+            (Ok(Some(list)), Some(earlier)) if list.cluster == earlier.cluster => {
+                known = Some(list);
+            }
+            (Err(failure), Some(earlier)) if failure.suggests_another_endpoint() => {
+                let mut others = earlier.urls.clone();
+                others.retain(|url| !in_use.endpoints().contains(url));
+                let found = read(&connect(others)).await.ok().flatten();
+                if let Some(list) = found.filter(|list| list.cluster == earlier.cluster) {
+                    if list.replaces(in_use.endpoints()) {
+                        tracing::warn!(
+                            members = list.urls.join(","),
+                            "--primary-endpoints is outdated: no member responds there, so set it \
+                             to the members. A restart and the other commands use only the \
+                             configured URLs"
+                        );
+                        in_use = connect(list.urls.clone());
+                        board.discovered_endpoints.send_replace(list.urls.clone());
+                    }
+                    known = Some(list);
+                }
+            }
+            _ => {}
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+impl MemberList {
+    /// False for members that are only down: an operator may have chosen them on purpose.
+    fn replaces(&self, endpoints: &[String]) -> bool {
+        let has_left = endpoints.iter().any(|url| !self.urls.contains(url));
+        has_left && self.urls.iter().any(|url| !endpoints.contains(url))
+    }
+}
+
+/// Tries each endpoint once. None without one, or from grpc-proxy, whose list has no header.
+async fn read(cluster: &Cluster) -> Result<Option<MemberList>, Failure> {
+    let mut result = Ok(None);
+    for _ in cluster.endpoints() {
+        let asked = cluster.call(|mut to| async move { to.client.member_list().await });
+        result = Box::pin(asked).await.map(|response| {
+            let voters = response.members().iter().filter(|it| !it.is_learner());
+            let urls = voters.flat_map(|member| member.client_urls());
+            let urls = urls.filter(|url| is_as_secure(url, cluster.endpoints()));
+            Some(MemberList {
+                cluster: ClusterId(response.header()?.cluster_id()),
+                urls: urls.cloned().collect(),
+            })
+        });
+        match &result {
+            Err(failure) if failure.suggests_another_endpoint() => cluster.leave_endpoint(),
+            Ok(_) | Err(_) => break,
+        }
+    }
+    result
+}
