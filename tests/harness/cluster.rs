@@ -224,6 +224,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// Lets the clients of the harness in at another URL that leads here, such as a proxy's.
+    pub fn admit_at(&self, url: &str) -> Result<()> {
+        if let Some(security) = &self.security {
+            remember_access(url.to_owned(), security.access(true)?);
+        }
+        Ok(())
+    }
+
     /// Its CA and users, if it is secured.
     pub fn security(&self) -> Option<&Security> {
         self.security.as_deref()
@@ -264,6 +272,16 @@ impl Cluster {
     /// Where the members serve each other; without removed ones.
     pub fn peer_urls(&self) -> Vec<String> {
         self.present().map(Member::peer_url).collect()
+    }
+
+    /// The indexes of the members that were not removed, oldest first.
+    pub fn current_members(&self) -> Vec<usize> {
+        let indexes = 0..self.members.len();
+        indexes.filter(|&i| !self.members[i].removed).collect()
+    }
+
+    pub(super) fn oldest(&self) -> Result<&Member> {
+        self.present().next().context("the cluster has no member")
     }
 
     fn present(&self) -> impl Iterator<Item = &Member> {
@@ -518,12 +536,12 @@ impl Cluster {
         Ok(self.member(i)?.database())
     }
 
-    /// The programs of the first member's release.
+    /// The programs of the oldest member's release.
     ///
     /// # Errors
     /// If there is no member.
     pub fn binaries(&self) -> Result<&Binaries> {
-        Ok(&self.member(0)?.binaries)
+        Ok(&self.oldest()?.binaries)
     }
 
     pub(super) fn member(&self, i: usize) -> Result<&Member> {

@@ -21,10 +21,19 @@ pub const STREAM: &str = "test";
 
 /// `etcd-syncer` for the stream of the harness, with what lets it into `standby`.
 fn program(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Command> {
+    program_via(&standby.client_endpoints(), subcommand, standby, args)
+}
+
+fn program_via(
+    urls: &[String],
+    subcommand: &str,
+    standby: &Cluster,
+    args: &[&str],
+) -> Result<Command> {
     let mut command = Command::new(super::syncer::binary());
     command
         .args([subcommand, "--stream", STREAM])
-        .args(["--standby-endpoints", &standby.client_endpoints().join(",")]);
+        .args(["--standby-endpoints", &urls.join(",")]);
     if let Some(security) = standby.security() {
         command.args(security.standby_args()?);
         let password = security.password();
@@ -149,7 +158,19 @@ impl Halfway {
 /// # Errors
 /// If it fails, with what it said.
 pub async fn report(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Value> {
-    let output = command(subcommand, standby, &[args, &["--json"]].concat()).await?;
+    report_via(&standby.client_endpoints(), subcommand, standby, args).await
+}
+
+/// The same through other URLs of the standby, such as a load balancer's.
+pub async fn report_via(
+    urls: &[String],
+    subcommand: &str,
+    standby: &Cluster,
+    args: &[&str],
+) -> Result<Value> {
+    let mut program = program_via(urls, subcommand, standby, args)?;
+    let output = program.arg("--json").output().await;
+    let output = output.with_context(|| format!("run etcd-syncer {subcommand}"))?;
     ensure!(output.status.success(), "{args:?}: {output:?}");
     serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
 }

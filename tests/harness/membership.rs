@@ -44,7 +44,7 @@ impl Cluster {
             .with_context(|| format!("can't add the learner {peer_url}"))
     }
 
-    /// Adds a voting member of the version of member 0, starts it, waits until it answers, and
+    /// Adds a voting member of the oldest member's version, starts it, waits until it answers, and
     /// returns its index.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     async fn join(&mut self, options: MemberAddOptions) -> Result<usize> {
-        let first = self.member(0)?;
+        let first = self.oldest()?;
         let index = self.size();
         let name = format!("m{index}");
         let member = Member::new(&name, first.version, &first.binaries, self.folder.path())?;

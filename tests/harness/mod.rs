@@ -65,7 +65,7 @@ pub use binaries::{Binaries, Version, cases, on};
 pub use certificates::{Authority, Files, Wanted};
 pub use client::{connect, is_unavailable, standby};
 pub use cluster::{Cluster, ClusterBuilder};
-pub use command::{STREAM, command, halfway, halfway_with, interrupted, paste, report};
+pub use command::{STREAM, command, halfway, halfway_with, interrupted, paste, report, report_via};
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
     damage_standby, key_differences, known_leases, lease_differences, put_last, read_keys,

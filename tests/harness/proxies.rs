@@ -1,5 +1,6 @@
 //! What may stand between the program and a cluster.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -25,14 +26,8 @@ impl GrpcProxy {
     /// In front of all members of a cluster without TLS.
     pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
         let (folder, address) = (Folder::new("proxy")?, format!("127.0.0.1:{}", free_port()?));
-        let mut command = Command::new(&cluster.binaries()?.etcd);
-        command
-            .args(["grpc-proxy", "start", "--listen-addr", &address])
-            .args(["--advertise-client-url", &address])
-            .args(["--endpoints", &cluster.client_endpoints().join(",")])
-            .arg("--data-dir")
-            .arg(folder.path())
-            .args(args);
+        let mut command = Self::command(cluster, &address, folder.path())?;
+        command.args(args);
         let process = Process::spawn("grpc-proxy", command, &folder.path().join("log"))?;
         let url = format!("http://{address}");
         eventually("the proxy responds", Duration::from_secs(30), async || {
@@ -44,6 +39,18 @@ impl GrpcProxy {
             _process: process,
             _folder: folder,
         })
+    }
+
+    /// The command that runs one at `address`.
+    pub fn command(cluster: &Cluster, address: &str, data_dir: &Path) -> Result<Command> {
+        let mut command = Command::new(&cluster.binaries()?.etcd);
+        command
+            .args(["grpc-proxy", "start", "--listen-addr", address])
+            .args(["--advertise-client-url", address])
+            .args(["--endpoints", &cluster.client_endpoints().join(",")])
+            .arg("--data-dir")
+            .arg(data_dir);
+        Ok(command)
     }
 }
 

@@ -224,6 +224,21 @@ impl Security {
         (self.login != Login::Certificates).then_some(PASSWORD)
     }
 
+    /// The same in a file.
+    ///
+    /// # Errors
+    /// If it can't be written.
+    pub fn password_file(&self) -> Result<Option<PathBuf>> {
+        let Some(password) = self.password() else {
+            return Ok(None);
+        };
+        let file = self.folder.join("password");
+        if !file.exists() {
+            std::fs::write(&file, password)?;
+        }
+        Ok(Some(file))
+    }
+
     /// Creates root and the program's user, and enables auth.
     ///
     /// # Errors

@@ -30,6 +30,8 @@ pub(super) enum Route {
     ToStandby(usize),
     /// From the syncers to the standby's peer ports.
     ToStandbyPeers,
+    /// From the test's own clients to a cluster. Never disturbed.
+    FromClients,
 }
 
 /// As seen by the side that dials.
@@ -58,6 +60,8 @@ type Conditions = HashMap<(Route, Direction), Condition>;
 pub(super) struct Proxies {
     conditions: watch::Sender<Conditions>,
     listeners: JoinSet<()>,
+    /// The address behind each proxy's URL.
+    targets: HashMap<String, watch::Sender<String>>,
 }
 
 impl Proxies {
@@ -66,13 +70,15 @@ impl Proxies {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
         let proxy_url = format!("{scheme}://{}", listener.local_addr()?);
-        let target = target.to_owned();
+        let (sender, target) = watch::channel(target.to_owned());
+        self.targets.insert(proxy_url.clone(), sender);
         let conditions = self.conditions.subscribe();
         self.listeners.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 let (dialer, _) = listener.accept().await.expect("accept a connection");
-                connections.spawn(connect(dialer, target.clone(), route, conditions.clone()));
+                let target = target.borrow().clone();
+                connections.spawn(connect(dialer, target, route, conditions.clone()));
                 // A connection that fails is closed, which its two ends see.
                 while connections.try_join_next().is_some() {}
             }
@@ -86,6 +92,14 @@ impl Proxies {
             opened.push(self.open(route, url).await?);
         }
         Ok(opened)
+    }
+
+    /// New connections to this proxy lead to `url`.
+    pub(super) fn redirect(&self, proxy_url: &str, url: &str) -> Result<()> {
+        let (_, address) = url.split_once("://").context("a URL without a scheme")?;
+        let target = self.targets.get(proxy_url).context("no such proxy")?;
+        target.send_replace(address.to_owned());
+        Ok(())
     }
 
     pub(super) fn set(&self, route: Route, direction: Direction, condition: Condition) {

@@ -1,6 +1,7 @@
 //! Drives the Go program in `clients/judge/`, and holds its verdict to the report of a move.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::Result;
 use serde::Deserialize;
@@ -51,7 +52,17 @@ impl Clients {
         standby: &mut Cluster,
         version: Version,
     ) -> Result<Self> {
-        let mut args = vec![primary.client_address(0)?];
+        Self::connect_via(&primary.client_address(0)?, primary, standby, version).await
+    }
+
+    /// The same through another address of the primary.
+    pub(crate) async fn connect_via(
+        address: &str,
+        primary: &Cluster,
+        standby: &mut Cluster,
+        version: Version,
+    ) -> Result<Self> {
+        let mut args = vec![address.to_owned()];
         if let Some((ours, theirs)) = primary.security().zip(standby.security()) {
             let both = format!("{}.both", theirs.ca_file());
             std::fs::write(&both, format!("{}{}", ours.ca.pem(), theirs.ca.pem()))?;
@@ -72,6 +83,12 @@ impl Clients {
         self.program.ask("begin").await.map(drop)
     }
 
+    /// The same with another pause after each request of a client.
+    pub(crate) async fn begin_paced(&mut self, pause: Duration) -> Result<()> {
+        let order = format!("begin {}ms", pause.as_millis());
+        self.program.ask(&order).await.map(drop)
+    }
+
     pub(super) async fn burst(&mut self) -> Result<()> {
         self.program.ask("burst 10s").await.map(drop)
     }
@@ -89,7 +106,8 @@ impl Clients {
         report: &Value,
         may_lose: bool,
     ) -> Result<()> {
-        let mut order = format!("move {}", standby.client_address(0)?);
+        let member = standby.current_members()[0];
+        let mut order = format!("move {}", standby.client_address(member)?);
         if may_lose {
             order += &format!(" {}", report["revision"]);
         }

@@ -5,7 +5,7 @@
 //
 // takes these lines on stdin, in this order for each move, and answers each with one line of JSON:
 //
-//	begin                   start the clients, at some 80 requests a second
+//	begin [PAUSE]           start 16 clients that rest so long after each request (200ms)
 //	burst DURATION          run them at full speed for so long (optional)
 //	archive                 read the primary's history so far, before a compaction (optional)
 //	move STANDBY [REVISION] move them; a promotion has reported the writes after REVISION as lost
@@ -16,6 +16,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"log"
@@ -64,7 +65,11 @@ func execute(s *session, line string) (any, error) {
 	running := s.traffic != nil
 	switch {
 	case verb == "begin" && !running:
-		s.begin()
+		pause, err := time.ParseDuration(cmp.Or(argument, calmPause.String()))
+		if err != nil {
+			return nil, err
+		}
+		s.begin(pause)
 		return "done", nil
 	case verb == "burst" && running:
 		duration, err := time.ParseDuration(argument)

@@ -52,11 +52,11 @@ func newSession(primary string) (*session, error) {
 	return &session{address: address, client: client, primary: primary, history: newHistory()}, nil
 }
 
-func (s *session) begin() {
+func (s *session) begin(pause time.Duration) {
 	s.end = fmt.Sprint("end after ", s.history.revision)
 	s.watching, s.stopWatches = context.WithCancel(context.Background())
 	s.startWatch(s.history.revision + 1)
-	s.traffic = startTraffic(s.client, s.revisions)
+	s.traffic = startTraffic(s.client, s.revisions, pause)
 }
 
 func (s *session) startWatch(from int64) {

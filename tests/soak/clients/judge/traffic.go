@@ -23,6 +23,7 @@ const (
 // traffic sends random requests and records them.
 type traffic struct {
 	client   *clientv3.Client
+	pause    time.Duration
 	started  time.Time
 	running  sync.WaitGroup
 	bursting atomic.Bool
@@ -36,8 +37,8 @@ type traffic struct {
 	lastError error
 }
 
-func startTraffic(client *clientv3.Client, revisions []int64) *traffic {
-	t := &traffic{client: client, started: time.Now(), revisions: revisions, earlier: len(revisions)}
+func startTraffic(client *clientv3.Client, revisions []int64, pause time.Duration) *traffic {
+	t := &traffic{client: client, pause: pause, started: time.Now(), revisions: revisions, earlier: len(revisions)}
 	for range workers {
 		t.running.Go(t.work)
 	}
@@ -76,7 +77,7 @@ func (t *traffic) work() {
 			t.mu.Unlock()
 		}
 		if err != nil || !t.bursting.Load() {
-			time.Sleep(calmPause)
+			time.Sleep(t.pause)
 		}
 	}
 }
