@@ -7,23 +7,25 @@ use serde_json::Value;
 
 use super::history::History;
 use super::monitor::keys_at;
-use super::plan::Ending;
+use super::plan::{Ending, Side};
 use super::stage::{PATIENCE, Stage};
-use crate::harness::{Stored, eventually, primary_args, report};
+use crate::harness::{Stored, eventually, report_via};
 
 impl Stage {
     pub(super) async fn end(&mut self, ending: Ending) -> Result<()> {
         let (verb, lost) = match ending {
-            Ending::Switch => ("switch", 0),
-            Ending::Promote => ("promote", self.setup.primary_members),
+            Ending::Switch => ("switch", Vec::new()),
+            Ending::Promote => ("promote", self.primary.current_members()),
         };
-        (0..lost).try_for_each(|member| self.primary.kill(member))?;
+        lost.iter()
+            .try_for_each(|member| self.primary.kill(*member))?;
         let report = self.open(verb).await?;
         self.recorders
-            .move_to(&self.standby, &report, lost > 0)
+            .move_to(&self.standby, &report, !lost.is_empty())
             .await?;
         // The primary's history is the reference.
-        (0..lost).try_for_each(|member| self.primary.spawn(member))?;
+        lost.iter()
+            .try_for_each(|member| self.primary.spawn(*member))?;
         self.stop_tasks().await?;
         self.primary_history.update(&self.primary).await?;
         let judged = self.judge(ending, &report).await;
@@ -42,13 +44,15 @@ impl Stage {
 
     /// Repeats the command: a standby that is still recovering may be refused.
     async fn open(&self, verb: &str) -> Result<Value> {
-        let mut args = primary_args(&self.primary)?;
+        // Commands do not follow the member list, so they get the current URLs.
+        let mut args = self.primary_args(&self.endpoints(Side::Primary))?;
+        let urls = self.endpoints(Side::Standby);
         if self.setup.is_ordered {
             args.extend(self.standby.ordered_args()?);
         }
         let args = Vec::from_iter(args.iter().map(String::as_str).chain(["--yes"]));
         eventually("the standby is open", PATIENCE, async || {
-            let opened = report(verb, &self.standby, &args).await;
+            let opened = report_via(&urls, verb, &self.standby, &args).await;
             opened.inspect_err(|error| {
                 println!("  {verb} refused: {error:#}");
                 self.tally.add(format!("refusals of {verb}"), 1);
@@ -82,6 +86,8 @@ impl Stage {
                 "{key}: primary {wanted:?}, standby {found:?}"
             );
         }
+        self.compare_users_once_open(revision, ending == Ending::Promote)
+            .await?;
         if self.setup.is_aligned {
             // Merged or not, each revision that a client can still watch must be the primary's.
             let mut served = History::default();

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::host;
+use super::members::remove_durably;
 use super::plan::{Fault, Process, Side};
 use super::stage::{PATIENCE, Stage, workload};
 use crate::harness::{Cluster, Syncer, Version, eventually};
@@ -18,10 +19,13 @@ impl Stage {
             }
             Fault::Kill(Process::Syncer(number)) => kill(&mut self.syncers[number])?,
             Fault::Stop(Process::Syncer(number)) => self.syncers[number].pause()?,
-            Fault::Kill(Process::Member(side, member)) => self.cluster(side).kill(member)?,
-            Fault::Stop(Process::Member(side, member)) => self.cluster(side).pause(member)?,
+            Fault::Kill(Process::Member(side, nth)) => self.on_member(side, nth, Cluster::kill)?,
+            Fault::Stop(Process::Member(side, nth)) => self.on_member(side, nth, Cluster::pause)?,
             Fault::MoveLeader(side) => {
-                let next = (self.cluster(side).leader().await? + 1) % self.setup.members(side);
+                let leader = self.cluster(side).leader().await?;
+                let members = self.cluster(side).current_members();
+                let nth = members.partition_point(|member| *member <= leader);
+                let next = members[nth % self.setup.members(side)];
                 self.cluster(side).move_leader(next).await?;
             }
             Fault::KillStandbyLeader => {
@@ -29,7 +33,10 @@ impl Stage {
                 self.standby.kill(leader)?;
                 self.killed_leader = Some(leader);
             }
-            Fault::ExtraMember(side) => self.add_leader(side).await?,
+            Fault::ExtraMember(side) => {
+                let member = self.add_member(side).await?;
+                self.cluster(side).move_leader(member).await?;
+            }
             Fault::ReplaceLearner => {
                 self.syncers.iter_mut().try_for_each(kill)?;
                 self.primary.remove_member(self.learner).await?;
@@ -45,6 +52,9 @@ impl Stage {
                 burst.run(&self.primary).await?;
             }
             Fault::Compact => self.compact().await?,
+            Fault::KillProxy(side) => self.fronts.get_mut(&side).context("no proxy")?.kill(),
+            Fault::ChangeUsers(seed) => self.change_users(seed).await?,
+            Fault::ReplaceMembers(side, kills) => self.replace_members(side, kills).await?,
         }
         Ok(())
     }
@@ -54,8 +64,11 @@ impl Stage {
             Fault::Link(route, direction, _) => self.proxies.set(route, direction, Condition::Open),
             Fault::Kill(Process::Syncer(number)) => self.syncers[number].respawn()?,
             Fault::Stop(Process::Syncer(number)) => self.syncers[number].resume()?,
-            Fault::Kill(Process::Member(side, member)) => self.cluster(side).spawn(member)?,
-            Fault::Stop(Process::Member(side, member)) => self.cluster(side).resume(member)?,
+            Fault::Kill(Process::Member(side, nth)) => self.on_member(side, nth, Cluster::spawn)?,
+            Fault::Stop(Process::Member(side, nth)) => {
+                self.on_member(side, nth, Cluster::resume)?
+            }
+            Fault::KillProxy(side) => self.restart_front(side)?,
             Fault::KillStandbyLeader => {
                 let killed = self.killed_leader.take().context("no leader was killed")?;
                 self.standby.spawn(killed)?;
@@ -64,10 +77,8 @@ impl Stage {
                 self.wait_for_clusters().await?;
                 let cluster = self.cluster(side);
                 // Of two voters, a leader that removes itself can leave the other without a quorum.
-                cluster.move_leader(0).await?;
-                cluster
-                    .remove_member(cluster.member_id(cluster.size() - 1)?)
-                    .await?;
+                cluster.move_leader(cluster.current_members()[0]).await?;
+                remove_durably(cluster, cluster.size() - 1).await?;
             }
             Fault::Quota(side) => {
                 let cluster = self.cluster(side);
@@ -85,18 +96,31 @@ impl Stage {
             | Fault::ReplaceLearner
             | Fault::Upgrade(_)
             | Fault::Burst(_)
+            | Fault::ChangeUsers(_)
+            | Fault::ReplaceMembers(..)
             | Fault::Compact => {}
         }
         Ok(())
     }
 
-    async fn add_leader(&mut self, side: Side) -> Result<()> {
+    fn on_member(
+        &mut self,
+        side: Side,
+        nth: usize,
+        act: fn(&mut Cluster, usize) -> Result<()>,
+    ) -> Result<()> {
+        let cluster = self.cluster(side);
+        let member = cluster.current_members()[nth];
+        act(cluster, member)
+    }
+
+    pub(super) async fn add_member(&mut self, side: Side) -> Result<usize> {
         let member = self.cluster(side).add_member().await?;
         if side == Side::Primary {
             let url = self.primary.peer_urls().pop().context("no member")?;
             self.advertise_proxy(member, &url).await?;
         }
-        self.cluster(side).move_leader(member).await
+        Ok(member)
     }
 
     async fn upgrade(&mut self, side: Side) -> Result<()> {
@@ -125,7 +149,7 @@ impl Stage {
 }
 
 /// Fails if the syncer has ended by itself, which its restart would hide.
-fn kill(syncer: &mut Syncer) -> Result<()> {
+pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
     let ended = syncer.exit_status()?;
     ensure!(ended.is_none(), "a syncer ended with {ended:?}");
     host::kill(syncer)

@@ -1,17 +1,23 @@
 //! Faults by schedule: a seed draws two clusters, one or two syncers, rounds of combined faults,
 //! and a `switch` or a `promote` at the end. The judge's clients record throughout.
+//! The `deployed_` tests also draw load balancers, grpc-proxy, TLS with auth, and members that are
+//! replaced one by one.
 //! Needs root, for a tmpfs, and libfaketime.
 //!
 //! Each release plays new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays one
 //! schedule: the same faults and requests, though not the same interleaving.
 
+mod deployment;
 mod ending;
 mod faults;
+mod front;
 mod history;
 mod host;
+mod members;
 mod monitor;
 mod plan;
 mod stage;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,9 +26,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tokio::time::sleep;
 
+use self::deployment::Deployment;
 use self::plan::{Ending, Fault, Round, Schedule, Setup, Side};
 use self::stage::Stage;
-use crate::harness::{Version, on};
+use crate::harness::{Source, Version, on};
 
 /// The default of `ETCD_SYNCER_TEST_MINUTES`.
 const MINUTES: u64 = 3;
@@ -63,6 +70,7 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
         stage.wait_for_clusters().await?;
         if let Some(rest) = round.rest {
             stage.wait_in_sync().await?;
+            Box::pin(stage.compare_users()).await?;
             sleep(rest).await;
             stage.compare_histories().await?;
         }
@@ -83,6 +91,12 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
 async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()> {
     let mut stage = Box::pin(Stage::start(version, schedule, tally.clone())).await?;
     let played = Box::pin(play_rounds(&mut stage, schedule)).await;
+    if !schedule.setup.is_ordered {
+        for kind in schedule.setup.deployment.kinds() {
+            tally.add(kind, 1);
+        }
+    }
+    tally.add("warnings of outdated endpoints", stage.outdated_warnings()?);
     for syncer in &mut stage.syncers {
         host::kill(syncer)?;
         let fallbacks = syncer.log()?.matches("falling back").count();
@@ -158,6 +172,23 @@ async fn with_ordered_writes() -> Result<()> {
     .await
 }
 
+async fn play_deployments(draw: fn(u64) -> Schedule) -> Result<()> {
+    on(&Version::ALL, async |version| {
+        play_seeds(version, draw).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deployed_with_a_learner() -> Result<()> {
+    play_deployments(|seed| Schedule::draw_deployed(Source::Raft, seed)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deployed_with_a_watch() -> Result<()> {
+    play_deployments(|seed| Schedule::draw_deployed(Source::Watch, seed)).await
+}
+
 /// A voter that joins lists the learner as a voter until it has caught up. A syncer that believes
 /// it removes itself.
 #[tokio::test]
@@ -179,6 +210,8 @@ async fn the_learner_stays_while_voters_join() -> Result<()> {
             is_aligned: true,
             exact_replay_max: "30s",
             is_ordered: false,
+            deployment: Deployment::PLAIN,
+            slowdown: 1,
         },
         rounds: (0..4).map(round).collect(),
         ending: Ending::Switch,

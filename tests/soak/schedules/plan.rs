@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::deployment::Deployment;
+use crate::harness::{Login, Source};
 use crate::proxy::{Condition, Direction, Route};
 
 /// Enough for a backlog that may be merged.
 const BURST: Range<usize> = 700..1_200;
 const ROUNDS: usize = 12;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Side {
     Primary,
     Standby,
@@ -20,6 +22,7 @@ pub(super) enum Side {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Process {
     Syncer(usize),
+    /// Counted among the current members, from the oldest.
     Member(Side, usize),
 }
 
@@ -50,6 +53,12 @@ pub(super) enum Fault {
     Burst(usize),
     /// The primary is compacted at its revision.
     Compact,
+    /// SIGKILL for the proxy in front of this cluster.
+    KillProxy(Side),
+    /// The primary's users, roles and passwords change as this seed draws.
+    ChangeUsers(u64),
+    /// All members, one by one. The bits tell during which steps the syncers are down.
+    ReplaceMembers(Side, u8),
 }
 
 impl Fault {
@@ -68,7 +77,10 @@ impl Fault {
             Self::DiskFull(_) => "DiskFull".to_owned(),
             Self::Clock(..) => "Clock".to_owned(),
             Self::Burst(_) => "Burst".to_owned(),
+            Self::ChangeUsers(_) => "ChangeUsers".to_owned(),
+            Self::ReplaceMembers(side, _) => format!("ReplaceMembers({side:?})"),
             Self::MoveLeader(_)
+            | Self::KillProxy(_)
             | Self::KillStandbyLeader
             | Self::ExtraMember(_)
             | Self::ReplaceLearner
@@ -81,16 +93,21 @@ impl Fault {
     /// Its place in a round: faults that need a quorum come before those that can cost it.
     fn rank(self) -> u8 {
         match self {
-            Self::ExtraMember(_) | Self::ReplaceLearner => 0,
+            Self::ExtraMember(_) | Self::ReplaceLearner | Self::ReplaceMembers(..) => 0,
             Self::Link(Route::BetweenVoters, ..)
             | Self::Kill(Process::Member(..))
             | Self::Stop(Process::Member(..)) => 4,
             Self::Link(..)
             | Self::Kill(_)
             | Self::Stop(_)
+            | Self::KillProxy(_)
             | Self::DiskFull(_)
             | Self::Clock(..) => 1,
-            Self::MoveLeader(_) | Self::Upgrade(_) | Self::Burst(_) | Self::Compact => 2,
+            Self::MoveLeader(_)
+            | Self::Upgrade(_)
+            | Self::Burst(_)
+            | Self::Compact
+            | Self::ChangeUsers(_) => 2,
             Self::Quota(_) | Self::KillStandbyLeader => 3,
         }
     }
@@ -105,6 +122,8 @@ impl Fault {
                     | Self::Kill(Process::Member(Side::Standby, _))
                     | Self::Stop(Process::Member(Side::Standby, _))
             ),
+            (Self::ReplaceMembers(a, _), Self::ReplaceMembers(b, _) | Self::ExtraMember(b))
+            | (Self::ExtraMember(a), Self::ReplaceMembers(b, _)) => a == b,
             _ => self == other,
         }
     }
@@ -124,6 +143,9 @@ pub(super) struct Setup {
     pub(super) exact_replay_max: &'static str,
     /// Ordered writes, TLS and auth, and enough load that chains are always in flight.
     pub(super) is_ordered: bool,
+    pub(super) deployment: Deployment,
+    /// The clients rest so many times longer. Two cores must suffice for all members and proxies.
+    pub(super) slowdown: u32,
 }
 
 /// Faults that are injected in order, and healed in reverse.
@@ -152,7 +174,7 @@ pub(super) struct Schedule {
     pub(super) ending: Ending,
 }
 
-fn pick<T, const N: usize>(rng: &mut Rng, choices: [T; N]) -> T {
+pub(super) fn pick<T, const N: usize>(rng: &mut Rng, choices: [T; N]) -> T {
     rng.choice(choices).expect("there are choices")
 }
 
@@ -169,6 +191,8 @@ impl Schedule {
             is_aligned: rng.u8(..8) > 0,
             exact_replay_max: pick(rng, ["0s", "auto", "30s", "30s"]),
             is_ordered: false,
+            deployment: Deployment::PLAIN,
+            slowdown: 1,
         };
         Self::of(setup, ROUNDS, rng)
     }
@@ -187,6 +211,38 @@ impl Schedule {
         Self::of(setup, ROUNDS / 2, rng)
     }
 
+    /// With proxies, TLS, auth and replaced members. Each fault that they allow is played.
+    pub(super) fn draw_deployed(source: Source, seed: u64) -> Self {
+        // Independent of the setup that `draw` takes from the same seed.
+        let rng = &mut Rng::with_seed(!seed);
+        let (plain, deployment) = (Self::draw(seed).setup, Deployment::draw(source, rng));
+        let needs_endpoints = source == Source::Watch || deployment.primary_proxy.is_some();
+        let setup = Setup {
+            primary_members: pick(rng, [1, 3]),
+            standby_members: deployment.standby_proxy.map_or(1, |_| pick(rng, [1, 1, 3])),
+            has_proof: plain.has_proof || needs_endpoints,
+            deployment,
+            slowdown: 4,
+            ..plain
+        };
+        let mut schedule = Self::of(setup, ROUNDS / 2, rng);
+        for round in &mut schedule.rounds[..ROUNDS / 2] {
+            for fault in std::mem::take(&mut round.faults) {
+                round.add(deployment.adapt(fault, setup.primary_members > 1));
+            }
+            // A replacement takes long, so it happens once.
+            let mut more = deployment.faults(rng);
+            more.retain(|fault| !matches!(fault, Fault::ReplaceMembers(..)) && rng.u8(..4) == 0);
+            more.into_iter().for_each(|fault| round.add(fault));
+        }
+        for fault in deployment.faults(rng) {
+            let round = &mut schedule.rounds[rng.usize(..ROUNDS / 2)];
+            round.faults.retain(|other| !other.excludes(fault));
+            round.add(fault);
+        }
+        schedule
+    }
+
     fn of(setup: Setup, rounds: usize, rng: &mut Rng) -> Self {
         let mut rounds: Vec<_> = (0..rounds).map(|_| setup.round(rng)).collect();
         if rng.bool() {
@@ -200,7 +256,22 @@ impl Schedule {
     }
 }
 
+impl Round {
+    /// Does nothing if another fault of the round excludes this one.
+    fn add(&mut self, fault: Fault) {
+        if !self.faults.iter().any(|other| other.excludes(fault)) {
+            self.faults.push(fault);
+            self.faults.sort_by_key(|fault| fault.rank());
+        }
+    }
+}
+
 impl Setup {
+    pub(super) fn login(self) -> Option<Login> {
+        let ordered = self.is_ordered.then_some(Login::Certificates);
+        self.deployment.login.or(ordered)
+    }
+
     pub(super) fn members(self, side: Side) -> usize {
         match side {
             Side::Primary => self.primary_members,

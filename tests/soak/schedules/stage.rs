@@ -1,5 +1,6 @@
 //! The clusters, syncers, proxies and clients of one schedule.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -10,12 +11,15 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::Tally;
+use super::front::Front;
 use super::history::{History, revision};
 use super::host::Host;
 use super::monitor::{Monitor, checkpoint};
 use super::plan::{Schedule, Setup, Side};
+use super::users::Users;
 use crate::harness::{
-    Cluster, Counters, Fatal, Login, Syncer, Version, Workload, eventually, http_get, seed,
+    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, connect, eventually, http_get,
+    seed,
 };
 use crate::judge::Clients;
 use crate::proxy::{Proxies, Route};
@@ -24,6 +28,8 @@ use crate::proxy::{Proxies, Route};
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 /// Each client rests so long after a request.
 const CLIENT_PAUSE: Duration = Duration::from_millis(90);
+/// The same for the judge's clients.
+const JUDGE_PAUSE: Duration = Duration::from_millis(200);
 /// Entries that etcd 3.4 always keeps behind a snapshot.
 const KEPT_BY_3_4: usize = 5_000;
 
@@ -37,6 +43,10 @@ pub(super) struct Stage {
     pub(super) primary: Cluster,
     pub(super) standby: Cluster,
     pub(super) proxies: Proxies,
+    pub(super) fronts: HashMap<Side, Front>,
+    /// For the test's own clients, a URL that outlives the members of a cluster.
+    pub(super) client_urls: HashMap<Side, String>,
+    pub(super) users: Users,
     pub(super) version: Version,
     pub(super) setup: Setup,
     pub(super) learner: u64,
@@ -56,34 +66,62 @@ pub(super) fn workload(seed: u64) -> Workload {
         .lease_ttl(3_600)
 }
 
+async fn start_clusters(version: Version, setup: Setup) -> Result<(Cluster, Cluster)> {
+    let [mut primary, standby] = [Side::Primary, Side::Standby].map(|side| {
+        let mut cluster = Cluster::builder(version).members(setup.members(side));
+        if let Some(login) = setup.login() {
+            cluster = cluster.secured(login);
+        }
+        cluster
+            .no_fsync()
+            .extra_args(["--strict-reconfig-check=false"])
+    });
+    if setup.cuts_log {
+        primary = primary.snapshot_count(100);
+        if version != Version::V3_4 {
+            primary = primary.catch_up_entries(50);
+        }
+    }
+    tokio::try_join!(primary.start(), standby.start())
+}
+
 impl Stage {
     pub(super) async fn start(version: Version, schedule: &Schedule, tally: Tally) -> Result<Self> {
         let setup = schedule.setup;
-        let [mut primary, standby] = [Side::Primary, Side::Standby].map(|side| {
-            let mut cluster = Cluster::builder(version).members(setup.members(side));
-            if setup.is_ordered {
-                cluster = cluster.secured(Login::Certificates);
+        let (primary, mut standby) = start_clusters(version, setup).await?;
+        let (mut proxies, mut fronts, mut client_urls) =
+            (Proxies::default(), HashMap::new(), HashMap::new());
+        for (side, cluster) in [(Side::Primary, &primary), (Side::Standby, &standby)] {
+            if let Some(proxy) = setup.deployment.proxy(side) {
+                fronts.insert(side, Front::start(proxy, cluster)?);
             }
-            cluster
-                .no_fsync()
-                .extra_args(["--strict-reconfig-check=false"])
-        });
-        if setup.cuts_log {
-            primary = primary.snapshot_count(100);
-            if version != Version::V3_4 {
-                primary = primary.catch_up_entries(50);
+            if setup.deployment.replaces(side) {
+                let url = proxies
+                    .open(Route::FromClients, &cluster.client_endpoints()[0])
+                    .await?;
+                cluster.admit_at(&url)?;
+                client_urls.insert(side, url);
             }
         }
-        let (primary, mut standby) = tokio::try_join!(primary.start(), standby.start())?;
+        let address = match client_urls
+            .get(&Side::Primary)
+            .and_then(|url| url.split_once("://"))
+        {
+            Some((_, address)) => address.to_owned(),
+            None => primary.client_address(0)?,
+        };
         let mut stage = Self {
             clients: JoinSet::new(),
-            recorders: Clients::connect(&primary, &mut standby, version).await?,
+            recorders: Clients::connect_via(&address, &primary, &mut standby, version).await?,
             monitors: JoinSet::new(),
             syncers: Vec::new(),
             hosts: Vec::new(),
             primary,
             standby,
-            proxies: Proxies::default(),
+            proxies,
+            fronts,
+            client_urls,
+            users: Users::default(),
             version,
             setup,
             learner: 0,
@@ -97,12 +135,17 @@ impl Stage {
         let load = workload(setup.seed).clients(if setup.is_ordered { 32 } else { 2 });
         let load = load.operations(usize::MAX);
         let load = load
-            .pause(CLIENT_PAUSE)
-            .run_on(stage.primary.client_endpoints());
+            .pause(CLIENT_PAUSE * setup.slowdown)
+            .run_on(stage.lasting_urls(Side::Primary));
         stage.clients.spawn(load);
-        stage.recorders.begin().await?;
-        seed(&stage.primary, &mut stage.standby, &[]).await?;
-        if setup.cuts_log && version == Version::V3_4 && setup.primary_members == 1 {
+        stage
+            .recorders
+            .begin_paced(JUDGE_PAUSE * setup.slowdown)
+            .await?;
+        let is_watch = setup.deployment.source == Source::Watch;
+        let source = Vec::from_iter(is_watch.then_some("--source=watch"));
+        seed(&stage.primary, &mut stage.standby, &source).await?;
+        if setup.cuts_log && !is_watch && version == Version::V3_4 && setup.primary_members == 1 {
             // No round is long enough for a snapshot on 3.4, so the stream begins with one.
             let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
             backlog.run(&stage.primary).await?;
@@ -116,22 +159,14 @@ impl Stage {
         for (member, url) in self.primary.peer_urls().iter().enumerate() {
             peer_urls.push(self.advertise_proxy(member, url).await?);
         }
-        let mut args = vec![if self.setup.is_aligned {
-            format!("--exact-replay-max={}", self.setup.exact_replay_max)
-        } else {
-            "--revisions=any".to_owned()
-        }];
-        if self.setup.has_proof {
-            let urls = self.primary.client_endpoints();
-            let urls = self
+        let mut urls = self.endpoints(Side::Primary);
+        if !self.setup.deployment.watches_members() {
+            urls = self
                 .proxies
                 .open_all(Route::ToPrimaryClients, &urls)
                 .await?;
-            args.push(format!("--primary-endpoints={}", urls.join(",")));
-            if let Some(security) = self.primary.security() {
-                args.extend(security.primary_args()?);
-            }
         }
+        let mut args = self.syncer_args(&urls)?;
         if self.setup.is_ordered {
             let urls = self.standby.peer_urls();
             let urls = self.proxies.open_all(Route::ToStandbyPeers, &urls).await?;
@@ -141,8 +176,9 @@ impl Stage {
             let host = Host::new()?;
             let syncer = host.equip(Syncer::builder(&self.primary, &self.standby)?)?;
             self.hosts.push(host);
-            let (own, standby) = (syncer.listen_url(), self.standby.client_endpoints());
+            let (own, standby) = (syncer.listen_url(), self.endpoints(Side::Standby));
             let syncer = syncer
+                .source(self.setup.deployment.source)
                 .advertise(self.proxies.open(Route::ToSyncer(number), &own).await?)
                 .standby_endpoints(
                     self.proxies
@@ -153,8 +189,8 @@ impl Stage {
                 .args(&args);
             let monitor = Monitor {
                 status_address: syncer.status_address(),
-                primary: self.primary.client().await?,
-                standby: self.standby.client().await?,
+                primary: connect(&self.lasting_urls(Side::Primary)).await?,
+                standby: connect(&self.lasting_urls(Side::Standby)).await?,
                 has_proof: self.setup.has_proof,
                 equal_at: Arc::clone(&self.equal_at),
                 tally: self.tally.clone(),
@@ -162,7 +198,59 @@ impl Stage {
             self.monitors.spawn(monitor.run());
             self.syncers.push(syncer.spawn()?);
         }
-        self.add_learner().await
+        match self.setup.deployment.source {
+            Source::Raft => self.add_learner().await,
+            Source::Watch => Ok(()),
+        }
+    }
+
+    pub(super) fn syncer_args(&self, primary_urls: &[String]) -> Result<Vec<String>> {
+        let mut args = vec![if self.setup.is_aligned {
+            format!("--exact-replay-max={}", self.setup.exact_replay_max)
+        } else {
+            "--revisions=any".to_owned()
+        }];
+        if self.setup.has_proof {
+            args.extend(self.primary_args(primary_urls)?);
+        }
+        Ok(args)
+    }
+
+    pub(super) fn primary_args(&self, urls: &[String]) -> Result<Vec<String>> {
+        let mut args = vec![format!("--primary-endpoints={}", urls.join(","))];
+        if let Some(security) = self.primary.security() {
+            args.extend(security.primary_args()?);
+            let file = security.password_file()?;
+            args.extend(file.map(|file| format!("--primary-password-file={}", file.display())));
+        }
+        Ok(args)
+    }
+
+    /// The client URLs that an operator would configure now.
+    pub(super) fn endpoints(&self, side: Side) -> Vec<String> {
+        self.url_or_members(self.fronts.get(&side).map(|front| &front.url), side)
+    }
+
+    /// For clients of the test that last the whole schedule.
+    fn lasting_urls(&self, side: Side) -> Vec<String> {
+        self.url_or_members(self.client_urls.get(&side), side)
+    }
+
+    fn url_or_members(&self, url: Option<&String>, side: Side) -> Vec<String> {
+        match (url, side) {
+            (Some(url), _) => vec![url.clone()],
+            (None, Side::Primary) => self.primary.client_endpoints(),
+            (None, Side::Standby) => self.standby.client_endpoints(),
+        }
+    }
+
+    /// Restarts the proxy in front of this cluster, if there is one, with the current members.
+    pub(super) fn restart_front(&mut self, side: Side) -> Result<()> {
+        match (self.fronts.get_mut(&side), side) {
+            (Some(front), Side::Primary) => front.restart(&self.primary),
+            (Some(front), Side::Standby) => front.restart(&self.standby),
+            (None, _) => Ok(()),
+        }
     }
 
     pub(super) async fn add_learner(&mut self) -> Result<()> {
@@ -173,7 +261,8 @@ impl Stage {
 
     /// Puts a proxy in front of a voter's peer URL. Syncers dial the URLs of the member list.
     pub(super) async fn advertise_proxy(&mut self, member: usize, url: &str) -> Result<String> {
-        let proxy = self.proxies.open(Route::ToPrimaryPeers, url).await?;
+        let route = self.setup.deployment.peer_route();
+        let proxy = self.proxies.open(route, url).await?;
         let (id, mut client) = (
             self.primary.member_id(member)?,
             self.primary.client().await?,
@@ -288,6 +377,9 @@ impl Stage {
                 let file = folder.join(format!("{name}{member}.log"));
                 std::fs::write(file, cluster.member_logs(member)?)?;
             }
+        }
+        for (side, front) in &self.fronts {
+            std::fs::write(folder.join(format!("proxy-of-{side:?}.log")), front.log()?)?;
         }
         Ok(folder)
     }

@@ -1,0 +1,134 @@
+//! The source, proxies, auth and member replacements of a schedule, and the faults they allow. Pure.
+
+use fastrand::Rng;
+
+use super::plan::{Fault, Process, Side, pick};
+use crate::harness::{Login, Source};
+use crate::proxy::Route;
+
+/// In front of a cluster's client URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Proxy {
+    /// HAProxy in TCP mode, round robin.
+    Balancer,
+    GrpcProxy,
+}
+
+/// What surrounds the syncers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Deployment {
+    pub(super) source: Source,
+    /// TLS and auth on both sides, and changes of users.
+    pub(super) login: Option<Login>,
+    pub(super) primary_proxy: Option<Proxy>,
+    pub(super) standby_proxy: Option<Proxy>,
+    /// Those of the primary, and those of a standby behind a proxy.
+    pub(super) replaces_members: bool,
+}
+
+impl Deployment {
+    pub(super) const PLAIN: Self = Self {
+        source: Source::Raft,
+        login: None,
+        primary_proxy: None,
+        standby_proxy: None,
+        replaces_members: false,
+    };
+
+    pub(super) fn draw(source: Source, rng: &mut Rng) -> Self {
+        let (balancer, grpc_proxy) = (Some(Proxy::Balancer), Some(Proxy::GrpcProxy));
+        let primary_proxy = pick(rng, [None, balancer, grpc_proxy]);
+        // With `Both` the syncers log in by password, and the test's clients by certificate.
+        let login = pick(
+            rng,
+            [
+                None,
+                Some(Login::Certificates),
+                Some(Login::Both),
+                Some(Login::Both),
+            ],
+        );
+        Self {
+            source,
+            // grpc-proxy passes on no certificate, and opens no watch after a token has expired.
+            login: login.filter(|_| primary_proxy != grpc_proxy),
+            primary_proxy,
+            standby_proxy: pick(rng, [None, balancer, balancer]),
+            replaces_members: rng.u8(..4) > 0,
+        }
+    }
+
+    pub(super) fn proxy(self, side: Side) -> Option<Proxy> {
+        match side {
+            Side::Primary => self.primary_proxy,
+            Side::Standby => self.standby_proxy,
+        }
+    }
+
+    pub(super) fn replaces(self, side: Side) -> bool {
+        self.replaces_members && (side == Side::Primary || self.standby_proxy.is_some())
+    }
+
+    /// The watch source has to follow the member list, so it gets the members' own URLs.
+    pub(super) fn watches_members(self) -> bool {
+        self.source == Source::Watch && self.replaces_members && self.primary_proxy.is_none()
+    }
+
+    /// One of each fault that only this deployment allows.
+    pub(super) fn faults(self, rng: &mut Rng) -> Vec<Fault> {
+        let mut faults = Vec::from_iter(self.login.map(|_| Fault::ChangeUsers(rng.u64(..))));
+        for side in [Side::Primary, Side::Standby] {
+            faults.extend(self.proxy(side).map(|_| Fault::KillProxy(side)));
+            if self.replaces(side) {
+                faults.push(Fault::ReplaceMembers(side, rng.u8(..8)));
+            }
+        }
+        faults
+    }
+
+    /// The nearest fault that has an effect here.
+    pub(super) fn adapt(self, fault: Fault, has_voter_links: bool) -> Fault {
+        let Fault::Link(route, direction, condition) = fault else {
+            let has_no_learner = fault == Fault::ReplaceLearner && self.source == Source::Watch;
+            return if has_no_learner {
+                Fault::Compact
+            } else {
+                fault
+            };
+        };
+        let is_peer = matches!(route, Route::ToPrimaryPeers | Route::ToSyncer(_));
+        let route = if self.source == Source::Watch && (is_peer || route == Route::ToPrimaryClients)
+        {
+            match self.watches_members() {
+                true if has_voter_links => Route::BetweenVoters,
+                true => return Fault::Stop(Process::Member(Side::Primary, 0)),
+                false => Route::ToPrimaryClients,
+            }
+        } else if route == Route::ToPrimaryPeers {
+            self.peer_route()
+        } else {
+            route
+        };
+        Fault::Link(route, direction, condition)
+    }
+
+    /// To the primary's peer ports. With TLS a proxy cannot tell the voters from the syncers.
+    pub(super) fn peer_route(self) -> Route {
+        self.login
+            .map_or(Route::ToPrimaryPeers, |_| Route::BetweenVoters)
+    }
+
+    /// Its names in the tally.
+    pub(super) fn kinds(self) -> [String; 4] {
+        let source = self.source;
+        [
+            format!("setup: {source:?}, login {:?}", self.login),
+            format!("setup: {source:?}, primary behind {:?}", self.primary_proxy),
+            format!("setup: {source:?}, standby behind {:?}", self.standby_proxy),
+            format!(
+                "setup: {source:?}, members replaced: {}",
+                self.replaces_members
+            ),
+        ]
+    }
+}

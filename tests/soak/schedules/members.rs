@@ -1,0 +1,96 @@
+//! Replaces the members of a cluster one by one, as Cluster API and managed upgrades do.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use etcd_client::{AlarmAction, AlarmType};
+use tokio::time::sleep;
+
+use super::faults::kill;
+use super::plan::Side;
+use super::stage::{PATIENCE, Stage};
+use crate::harness::{Cluster, Source, Syncer, eventually};
+
+/// A new member and the one that it replaces both run for so long. The watch source reads the
+/// member list every 2 s.
+const OVERLAP: Duration = Duration::from_secs(5);
+
+/// A member writes its commit index to disk only with the next entry. If the last of two voters is
+/// killed before, it waits for the removed one's vote forever. Listing alarms makes an entry.
+pub(super) async fn remove_durably(cluster: &mut Cluster, member: usize) -> Result<()> {
+    cluster.remove_member(cluster.member_id(member)?).await?;
+    eventually("an entry follows the removal", PATIENCE, async || {
+        let mut client = cluster.client().await?;
+        client
+            .alarm(AlarmAction::Get, AlarmType::None, None)
+            .await?;
+        Ok(())
+    })
+    .await
+}
+
+impl Stage {
+    /// Bit `n` of `kills`: the syncers are down while member `n` is replaced.
+    pub(super) async fn replace_members(&mut self, side: Side, kills: u8) -> Result<()> {
+        // The watch source keeps the member list in memory: after a restart it needs a configured
+        // member, and an operator who updates the configuration.
+        let needs_config = side == Side::Primary && self.setup.deployment.watches_members();
+        if needs_config {
+            self.wait_in_sync().await?;
+        }
+        let warnings = self.outdated_warnings()?;
+        let members = self.cluster(side).current_members();
+        for (step, &old) in members.iter().enumerate() {
+            let is_last = step + 1 == members.len();
+            let is_killed = kills >> step & 1 == 1 && !(needs_config && is_last);
+            if is_killed {
+                self.syncers.iter_mut().try_for_each(kill)?;
+            }
+            self.replace_member(side, old).await?;
+            if is_killed {
+                self.syncers.iter_mut().try_for_each(Syncer::respawn)?;
+            }
+            self.tally.add(format!("members replaced: {side:?}"), 1);
+        }
+        if needs_config {
+            self.wait_in_sync().await?;
+            ensure!(
+                self.outdated_warnings()? > warnings,
+                "no warning that --primary-endpoints is outdated"
+            );
+            let args = self.syncer_args(&self.primary.client_endpoints())?;
+            for syncer in &mut self.syncers {
+                kill(syncer)?;
+                syncer.respawn_with(&args)?;
+            }
+        } else if side == Side::Primary && self.setup.deployment.source == Source::Raft {
+            // No configured peer URL is a member's now.
+            self.syncers.iter_mut().try_for_each(kill)?;
+            self.syncers.iter_mut().try_for_each(Syncer::respawn)?;
+        }
+        Ok(())
+    }
+
+    async fn replace_member(&mut self, side: Side, old: usize) -> Result<()> {
+        let new = self.add_member(side).await?;
+        self.restart_front(side)?;
+        sleep(OVERLAP).await;
+        let cluster = self.cluster(side);
+        // Of two voters, a leader that removes itself can leave the other without a quorum.
+        if cluster.leader().await? == old {
+            cluster.move_leader(new).await?;
+        }
+        remove_durably(cluster, old).await?;
+        if let Some(url) = self.client_urls.get(&side).cloned() {
+            let first = self.cluster(side).client_endpoints().swap_remove(0);
+            self.proxies.redirect(&url, &first)?;
+        }
+        self.restart_front(side)?;
+        self.wait_for_clusters().await
+    }
+
+    pub(super) fn outdated_warnings(&self) -> Result<usize> {
+        let count = |log: String| log.matches("--primary-endpoints is outdated").count();
+        self.syncers.iter().map(|one| one.log().map(count)).sum()
+    }
+}

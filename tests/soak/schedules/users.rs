@@ -1,0 +1,176 @@
+//! Changes the primary's users and roles at random, and compares the standby's with them.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, ConnectOptions, Error, Permission, RoleRevokePermissionOptions};
+use fastrand::Rng;
+use tonic::Code;
+
+use super::stage::{PATIENCE, Stage};
+use crate::harness::{SYNCER, Source, Version, eventually};
+
+const CHANGES: usize = 24;
+/// Of users, of roles and of prefixes. Few, so that most changes find their user or role.
+const NAMES: usize = 3;
+
+/// The primary's users and roles after the last change.
+#[derive(Default)]
+pub(super) struct Users {
+    listed: Listed,
+    passwords: BTreeMap<String, String>,
+    /// A revision after the last change; None once the standby was found equal.
+    unverified: Option<i64>,
+}
+
+/// The roles of each user, and the permissions of each role.
+type Listed = BTreeMap<String, Vec<String>>;
+
+/// Without the syncer's own user, which is not replicated, and which a promotion renames.
+async fn list(client: &Client) -> Result<Listed> {
+    let (mut auth, mut listed) = (client.auth_client(), Listed::new());
+    for user in auth.user_list().await?.users() {
+        if !matches!(user.strip_prefix(SYNCER), Some("" | "-promoted")) {
+            let roles = auth.user_get(user).await?.roles().to_vec();
+            listed.insert(format!("user {user}"), roles);
+        }
+    }
+    for role in auth.role_list().await?.roles() {
+        let permissions = auth.role_get(role).await?.permissions();
+        let permissions = permissions.iter().map(|one| format!("{one:?}"));
+        listed.insert(format!("role {role}"), permissions.collect());
+    }
+    listed.values_mut().for_each(|values| values.sort());
+    Ok(listed)
+}
+
+impl Users {
+    /// Makes the change that this seed draws. Safe to repeat after a lost response.
+    async fn change(&mut self, client: &Client, seed: u64) -> Result<(), Error> {
+        let (mut auth, mut rng) = (client.auth_client(), Rng::with_seed(seed));
+        let [user, role, prefix] =
+            ["user", "role", "prefix"].map(|kind| format!("{kind}-{}", rng.usize(..NAMES)));
+        let password = format!("password-{seed:x}");
+        match rng.u8(..16) {
+            0..4 => {
+                match self.passwords.contains_key(&user) {
+                    true => drop(auth.user_change_password(&*user, &*password).await?),
+                    false => accept(auth.user_add(&*user, &*password, None).await)?,
+                }
+                self.passwords.insert(user, password);
+                Ok(())
+            }
+            4 => {
+                accept(auth.user_delete(&*user).await)?;
+                self.passwords.remove(&user);
+                Ok(())
+            }
+            5..7 => accept(auth.role_add(role).await),
+            7 => accept(auth.role_delete(role).await),
+            8..11 => accept(auth.user_grant_role(user, role).await),
+            11 => accept(auth.user_revoke_role(user, role).await),
+            12..15 => {
+                let permission = match rng.bool() {
+                    true => Permission::read(prefix),
+                    false => Permission::read_write(prefix),
+                };
+                accept(
+                    auth.role_grant_permission(role, permission.with_prefix())
+                        .await,
+                )
+            }
+            _ => {
+                let options = RoleRevokePermissionOptions::new().with_prefix();
+                accept(
+                    auth.role_revoke_permission(role, prefix, Some(options))
+                        .await,
+                )
+            }
+        }
+    }
+}
+
+/// A user, role or permission may be missing, or exist already.
+fn accept<T>(result: Result<T, Error>) -> Result<(), Error> {
+    match result {
+        Err(Error::GRpcStatus(status)) if status.code() == Code::FailedPrecondition => Ok(()),
+        other => other.map(drop),
+    }
+}
+
+impl Stage {
+    pub(super) async fn change_users(&mut self, seed: u64) -> Result<()> {
+        let (client, mut rng) = (self.primary.client().await?, Rng::with_seed(seed));
+        for _ in 0..CHANGES {
+            let seed = rng.u64(..);
+            eventually("the users are changed", PATIENCE, async || {
+                Ok(self.users.change(&client, seed).await?)
+            })
+            .await?;
+        }
+        eventually("the users are listed", PATIENCE, async || {
+            self.users.listed = list(&client).await?;
+            let put = client.kv_client().put("users-changed", "", None).await?;
+            self.users.unverified = Some(put.header().context("no header")?.revision());
+            Ok(())
+        })
+        .await
+    }
+
+    /// For a standby that is in sync with a revision after the last change.
+    pub(super) async fn compare_users(&mut self) -> Result<()> {
+        if self.setup.deployment.source == Source::Watch {
+            // Its users are those of the last poll, and its passwords those of the last snapshot.
+            eventually("the users are polled", PATIENCE, async || {
+                self.ensure_same_users().await
+            })
+            .await?;
+        } else {
+            self.ensure_same_users().await?;
+        }
+        self.users.unverified = None;
+        Ok(())
+    }
+
+    /// For a standby that was opened at this revision.
+    pub(super) async fn compare_users_once_open(&self, revision: i64, is_lost: bool) -> Result<()> {
+        // A failover may lose a change, and the watch source does not order it among revisions.
+        let may_be_lost =
+            |changed| changed > revision || self.setup.deployment.source == Source::Watch;
+        match is_lost && self.users.unverified.is_some_and(may_be_lost) {
+            true => Ok(()),
+            false => self.ensure_same_users().await,
+        }
+    }
+
+    async fn ensure_same_users(&self) -> Result<()> {
+        let Users {
+            listed, passwords, ..
+        } = &self.users;
+        let Some(security) = self.standby.security().filter(|_| !listed.is_empty()) else {
+            return Ok(());
+        };
+        let client = self.standby.client().await?;
+        let reading = eventually("the users are listed", PATIENCE, async || {
+            list(&client).await
+        });
+        let found = reading.await?;
+        ensure!(found == *listed, "primary {listed:?}, standby {found:?}");
+        // etcd 3.4 accepts no password hashes.
+        for (user, password) in passwords.iter().filter(|_| self.version > Version::V3_4) {
+            let options = ConnectOptions::new().with_tls(security.as_user(user)?);
+            let options = Some(options.with_user(user, password));
+            let login = eventually("a login is answered", PATIENCE, async || {
+                let urls = self.standby.client_endpoints();
+                match Box::pin(Client::connect(urls, options.clone())).await {
+                    Err(error) if error.to_string().contains("authentication failed") => Ok(false),
+                    connected => Ok(connected.map(|_| true)?),
+                }
+            });
+            ensure!(login.await?, "{user} has another password in the standby");
+            self.tally.add("users: logins to the standby", 1);
+        }
+        self.tally.add("users: both sides equal", 1);
+        Ok(())
+    }
+}
