@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use super::deployment::Proxy;
@@ -61,6 +61,20 @@ impl Front {
         let log = self.folder.path().join("log");
         let process = Process::spawn(&format!("{:?}", self.proxy), command, &log);
         self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
+        Ok(())
+    }
+
+    /// Fails if it has ended by itself, as when another process took its port during a kill.
+    pub(super) fn check(&mut self) -> Result<()> {
+        if let Some(process) = &mut self.process
+            && let Some(status) = process.exit_status()?
+        {
+            bail!(
+                "{:?} ended with {status}: {}",
+                self.proxy,
+                process.log_ends()
+            );
+        }
         Ok(())
     }
 

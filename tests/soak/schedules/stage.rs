@@ -303,6 +303,8 @@ impl Stage {
         })
         .await?;
         eventually("the standby is in sync", PATIENCE, async || {
+            let fronts = self.fronts.values_mut().try_for_each(Front::check);
+            fronts.map_err(|error| Fatal::because(&error))?;
             let mut answers = Vec::new();
             for syncer in &mut self.syncers {
                 if let Some(status) = syncer.exit_status()? {
