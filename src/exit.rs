@@ -1,5 +1,8 @@
 //! The exit codes: one for each end that a script or a service manager may want to tell apart.
 
+use crate::etcd::commands::Connections;
+use crate::text::{Message, ToMessage};
+
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
@@ -76,16 +79,35 @@ pub struct Fatal {
     /// The code.
     pub exit: Exit,
     /// The error, its place, and the remedy.
-    pub message: String,
+    pub message: Message,
 }
 
 impl Fatal {
     /// Ends the process with `exit`.
-    pub fn new(exit: Exit, message: impl ToString) -> Self {
+    pub fn new(exit: Exit, message: impl ToMessage) -> Self {
         Self {
             exit,
-            message: message.to_string(),
+            message: message.to_message(),
         }
+    }
+
+    /// The same error, with connection options in the commands that it suggests.
+    #[must_use]
+    pub fn completed(self, connections: &Connections) -> Self {
+        Self::new(self.exit, connections.complete(&self.message))
+    }
+
+    /// The same error, with more text at the end.
+    #[must_use]
+    pub fn followed_by(mut self, more: impl ToMessage) -> Self {
+        self.message.push(&more);
+        self
+    }
+}
+
+impl ToMessage for Fatal {
+    fn to_message(&self) -> Message {
+        self.message.clone()
     }
 }
 
@@ -105,7 +127,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Halt {
     /// The error, its place, and the remedy.
-    pub reason: String,
+    pub reason: Message,
     /// The code with which the process ends when it is told to.
     #[serde(rename = "exit_code", serialize_with = "code")]
     pub exit: Exit,
@@ -117,9 +139,9 @@ fn code<S: serde::Serializer>(exit: &Exit, serializer: S) -> Result<S::Ok, S::Er
 
 impl Halt {
     /// Halts with `exit`, for this reason.
-    pub fn new(exit: Exit, reason: &impl ToString) -> Self {
+    pub fn new(exit: Exit, reason: &impl ToMessage) -> Self {
         Self {
-            reason: reason.to_string(),
+            reason: reason.to_message(),
             exit,
         }
     }

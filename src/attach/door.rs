@@ -108,7 +108,7 @@ pub(super) async fn check(
         Err(error) => {
             let found = format!("--listen-peer-url {address}: {error}");
             let remedy = "free the address, or name another one";
-            return Err(Check::error("peer port", found, Some(remedy)));
+            return Err(Check::error("peer port", found, Some(remedy.into())));
         }
     };
     let door = Door::open(peers, listener);
@@ -133,7 +133,11 @@ async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check
     let host = Target::parse(url).map_err(|why| malformed(&why))?.host;
     let mut addresses = lookup_host((host.as_str(), 0)).await.map_err(|error| {
         let found = format!("--advertise-peer-url: cannot resolve {host}: {error}");
-        Check::error("our URL", found, Some("the members must resolve it, too"))
+        Check::error(
+            "our URL",
+            found,
+            Some("the members must resolve it, too".into()),
+        )
     })?;
     let is_local = |url: &String| {
         let target = Target::parse(url).ok();
@@ -146,7 +150,7 @@ async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check
     if addresses.all(|address| address.ip().is_loopback()) && !members.all(is_local) {
         let found = format!("--advertise-peer-url {url} is this host only for this host");
         let remedy = "name the address at which the members see it";
-        return Err(Check::error("our URL", found, Some(remedy)));
+        return Err(Check::error("our URL", found, Some(remedy.into())));
     }
     let is_protected = primary
         .voters
@@ -158,7 +162,7 @@ async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check
              value would cross the network in clear text, and anybody could write to the standby"
         );
         let remedy = "begin it and --listen-peer-url with https://, and give --peer-cert-file";
-        return Err(Check::error("our URL", found, Some(remedy)));
+        return Err(Check::error("our URL", found, Some(remedy.into())));
     }
     Ok(())
 }
@@ -189,7 +193,7 @@ async fn check_ourselves(
                 knock.url
             );
             let remedy = "name our own address in --advertise-peer-url";
-            Err(Check::error("peer port", found, Some(remedy)))
+            Err(Check::error("peer port", found, Some(remedy.into())))
         }
         Err(error) => {
             let found = format!(
@@ -199,7 +203,7 @@ async fn check_ourselves(
             );
             let remedy = "is it the right address, and is its port that of --listen-peer-url, or \
                           forwarded to it?";
-            report.warning("peer port", found, Some(remedy));
+            report.warning("peer port", found, Some(remedy.into()));
             Ok(false)
         }
     }
@@ -233,7 +237,7 @@ async fn knock_all(
         };
         let found = format!("{} does not reach {}: {why}", member.name, knock.url);
         let remedy = "look at firewalls, at the name as the member resolves it, and at its log";
-        report.error("members reach us", found, Some(remedy));
+        report.error("members reach us", found, Some(remedy.into()));
         if !is_us {
             return;
         }

@@ -32,7 +32,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
             existing.display()
         );
         let remedy = "give the folder to the user of the process, or name another one";
-        return report.error("data directory", found, Some(remedy));
+        return report.error("data directory", found, Some(remedy.into()));
     }
     if is_in_use(folder) {
         report.ok(
@@ -49,7 +49,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
             size(used_bytes),
             size(config.snapshot_bytes_max)
         );
-        return report.error("data directory", found, Some("raise it"));
+        return report.error("data directory", found, Some("raise it".into()));
     }
     let free = match rustix::fs::statvfs(existing) {
         Ok(disk) => disk.f_bavail.saturating_mul(disk.f_frsize),
@@ -68,7 +68,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
             "free {} more, or name another --data-dir",
             size(used_bytes + FREE_BYTES_MIN - free)
         );
-        return report.error("data directory", found, Some(&remedy));
+        return report.error("data directory", found, Some(remedy.into()));
     }
     report.ok("data directory", found);
 }

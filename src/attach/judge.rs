@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_client::AlarmType;
 
 use crate::etcd::version::Version;
+use crate::text::{Command, Message, Side, message};
 
 /// etcd's defaults for `--max-request-bytes`, `--quota-backend-bytes` and `--max-txn-ops`.
 pub(super) const REQUEST_BYTES: u64 = 3 << 19;
@@ -72,15 +73,26 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
 
 /// The remedy for the alarms of a standby. Those of a switch-over keep clients from writing to an
 /// old primary.
-pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> &'static str {
+pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> Message {
+    let disarm = Command::etcdctl(Side::Standby, "alarm disarm");
     if is_frozen {
-        "clear none of them: this cluster was a primary, and they keep clients from writing there since \
-         a switch-over; `etcd-syncer switch --back` makes it a standby"
+        message![
+            "clear none of them: this cluster was a primary, and they keep clients from writing there \
+             since a switch-over; ",
+            Command::syncer("switch --back"),
+            " makes it a standby"
+        ]
     } else if kinds.contains(&AlarmType::Corrupt) {
-        "its members differ: find out which one is damaged and replace it, and only then clear the \
-         alarm with `etcdctl alarm disarm`"
+        message![
+            "its members differ: find out which one is damaged and replace it, and only then clear \
+             the alarm with ",
+            disarm
+        ]
     } else {
-        "compact and defragment it, or raise --quota-backend-bytes, then `etcdctl alarm disarm`"
+        message![
+            "compact and defragment it, or raise --quota-backend-bytes, then ",
+            disarm
+        ]
     }
 }
 

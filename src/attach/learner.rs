@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::member::Member;
+use crate::text::{Command, Escape as _, message};
 
 /// `urls`: those of all replicas. An existing learner is never changed here: on many releases that
 /// takes its removal, which ends the running process.
@@ -18,7 +19,7 @@ pub(super) fn check(
     let mut learners = primary.members.iter().filter(|member| member.is_learner);
     let of_replica = learners.find(|learner| urls.iter().any(|url| learner.has_peer_url(url)));
     let Some(learner) = ours(primary).or(of_replica) else {
-        return check_place(config, primary, report);
+        return check_place(primary, report);
     };
     let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
     let (id, missing) = (learner.id, missing.cloned().collect::<Vec<_>>().join(","));
@@ -32,8 +33,8 @@ pub(super) fn check(
     let (reached, stream) = (reached(config, primary), &config.replica.stream);
     let remedy = reached.add_urls(primary.release(), learner, stream, &missing);
     match primary.us {
-        Some(_) => report.warning("learner", found, Some(&remedy)),
-        None => report.error("learner", found, Some(&remedy)),
+        Some(_) => report.warning("learner", found, Some(remedy)),
+        None => report.error("learner", found, Some(remedy)),
     }
 }
 
@@ -60,14 +61,14 @@ pub(super) fn check_acknowledged(
                 "`run` would halt: {id} has acknowledged index {acknowledged}, and this stream holds \
                  {held}. The standby was emptied or restored, or the learner served another --stream"
             );
-            report.error("learner", found, Some(&again));
+            report.error("learner", found, Some(again));
         }
         None if held == RaftIndex(0) => {
             let found = format!(
                 "the leader does not say whether {id} was used before. If it was, `run` will halt, \
                  as this stream holds nothing"
             );
-            report.warning("learner", found, Some(&again));
+            report.warning("learner", found, Some(again));
         }
         Some(_) | None => {}
     }
@@ -93,7 +94,7 @@ fn reached(config: &Config, primary: &SurveyedPrimary) -> Reached {
     }
 }
 
-fn check_place(config: &Config, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
+fn check_place(primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
     let learners: Vec<&Member> = primary.members.iter().filter(|m| m.is_learner).collect();
     let places = usize::try_from(primary.least("max-learners", 1)).unwrap_or(usize::MAX);
     let Some(other) = learners.last().filter(|_| learners.len() >= places) else {
@@ -106,17 +107,14 @@ fn check_place(config: &Config, primary: &SurveyedPrimary, report: &mut Checklis
         other.peer_urls.join(",")
     );
     let remedy = if other.name.is_empty() {
-        let primary = config.primary_options();
-        format!(
-            "if it was left by a process that is gone, `etcd-syncer detach {primary} --member={}` \
-             removes it",
-            other.id
-        )
+        message![
+            "if it was left by a process that is gone, ",
+            Command::syncer("detach").option("member", other.id),
+            " removes it"
+        ]
     } else {
-        format!(
-            "{} is an etcd member that is being added: wait until it votes",
-            other.name
-        )
+        let name = other.name.escaped();
+        message!["{name} is an etcd member that is being added: wait until it votes"]
     };
-    report.error("learner", found, Some(&remedy));
+    report.error("learner", found, Some(remedy));
 }

@@ -52,7 +52,10 @@ pub struct Preflight {
 impl Attaching {
     /// Looks at everything that could be in the way; `show` hears each check.
     pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
-        let (config, mut report) = (&self.config, Checklist::new(show));
+        let (config, mut report) = (
+            &self.config,
+            Checklist::new(self.config.connections(), show),
+        );
         for url in &self.replicas {
             if let Some(why) = judge::malformed(url) {
                 let found = format!("--replica-peer-urls {url}: {why}");

@@ -23,7 +23,7 @@ use crate::peer::join::{self, Lookup};
 use crate::peer::members;
 use crate::pipeline::plan::auth::Access;
 use crate::pipeline::resolve::Rules;
-use crate::text::Escape as _;
+use crate::text::{Command, Escape as _, Side, message};
 
 /// How long a member may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
@@ -106,9 +106,9 @@ impl SurveyedPrimary {
             "bring them back first: a cluster that lacks a member is in no state to be changed";
         let needs_all = self.release().is_none_or(judge::needs_all_voters);
         if needs_all || count <= silent.len() {
-            report.error("members", found, Some(remedy));
+            report.error("members", found, Some(remedy.into()));
         } else {
-            report.warning("members", found, Some(remedy));
+            report.warning("members", found, Some(remedy.into()));
         }
     }
 
@@ -123,11 +123,11 @@ impl SurveyedPrimary {
         } else if releases.len() > 1 {
             let remedy = "finish the upgrade first: an entry that these apply differently halts the \
                           stream";
-            report.warning("release", names, Some(remedy));
+            report.warning("release", names, Some(remedy.into()));
         } else if releases.iter().any(|release| release.is_beyond_known()) {
             let remedy = "this release is newer than this program: look for an update, as an entry \
                           that it may apply differently halts the stream";
-            report.warning("release", names, Some(remedy));
+            report.warning("release", names, Some(remedy.into()));
         } else {
             report.ok("release", names);
         }
@@ -148,7 +148,7 @@ impl SurveyedPrimary {
         );
         let remedy =
             "synchronise them: certificates are judged by them, and so is how old things are";
-        report.warning("clocks", found, Some(remedy));
+        report.warning("clocks", found, Some(remedy.into()));
     }
 
     /// The lowest value of a flag among the voters.
@@ -235,11 +235,11 @@ impl Open {
         let refused = |fatal, remedy| Check::error("client URLs", fatal, remedy);
         let remedy = "look at --primary-endpoints, --primary-user and the password";
         let cluster = Box::pin(client.connect(Role::PRIMARY)).await;
-        let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy)))?;
+        let cluster = cluster.map_err(|fatal| refused(fatal, Some(remedy.into())))?;
         if let Err(fatal) = cluster.must_be_root().await {
             let remedy = "--primary-user must have role root to add a member, or \
                           --primary-cert be its certificate";
-            return Err(refused(fatal, Some(remedy)));
+            return Err(refused(fatal, Some(remedy.into())));
         }
         report.ok("client URLs", format!("let {} in", client.user));
         let status = cluster.status().await;
@@ -258,15 +258,20 @@ impl Open {
         let frozen = self.cluster.half_frozen_by().await.unwrap_or_default();
         match self.cluster.alarms().await {
             Ok(_) if !frozen.is_empty() => {
-                let remedy = "finish the switch-over with `etcd-syncer switch`, or take it back with \
-                              `etcd-syncer switch --abort`";
+                let remedy = message![
+                    "finish the switch-over with ",
+                    Command::syncer("switch"),
+                    ", or take it back with ",
+                    Command::syncer("switch --abort")
+                ];
                 let found = "the primary is frozen for a switch-over";
                 report.error("alarms", found, Some(remedy));
             }
             Ok(alarms) if alarms.is_empty() => report.ok("alarms", "none"),
             Ok(alarms) => {
                 let found = alarm_list(&alarms);
-                let remedy = "repair the primary first, then `etcdctl alarm disarm`";
+                let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
+                let remedy = message!["repair the primary first, then ", disarm];
                 report.error("alarms", found, Some(remedy));
             }
             Err(fatal) => report.warning("alarms", fatal.message, None),
@@ -299,7 +304,7 @@ impl Open {
             HumanDuration(lasts)
         );
         match window.remedy {
-            Some(remedy) => report.warning("log", found, Some(&remedy)),
+            Some(remedy) => report.warning("log", found, Some(remedy.into())),
             None => report.ok("log", found),
         }
     }
@@ -323,12 +328,12 @@ fn client(
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
         let found = "the primary's client URLs are not known, and a member is added there";
         let remedy = format!("give {given}, with --primary-cacert");
-        return Err(Check::error("client URLs", found, Some(&remedy)));
+        return Err(Check::error("client URLs", found, Some(remedy.into())));
     }
     let found = "--primary-endpoints is missing: without it nothing proves that the standby is what \
                  the primary is";
     let remedy = format!("give {given}, here and to `run`");
-    report.warning("proof", found, Some(&remedy));
+    report.warning("proof", found, Some(remedy.into()));
     let reached = Reached {
         endpoints: endpoints.clone(),
         ..Reached::default()

@@ -1,5 +1,8 @@
 //! The checks of `attach`, each with its result and remedy. Pure.
 
+use crate::etcd::commands::Connections;
+use crate::text::{Message, ToMessage};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckOutcome {
@@ -14,27 +17,31 @@ pub struct Check {
     /// In a word or two.
     pub what: &'static str,
     pub outcome: CheckOutcome,
-    pub found: String,
+    pub found: Message,
     /// None where there is nothing to do, or `found` says it.
-    pub remedy: Option<String>,
+    pub remedy: Option<Message>,
 }
 
 impl Check {
     fn new(
         what: &'static str,
         outcome: CheckOutcome,
-        found: impl ToString,
-        remedy: Option<&str>,
+        found: impl ToMessage,
+        remedy: Option<Message>,
     ) -> Self {
         Self {
             what,
             outcome,
-            found: found.to_string(),
-            remedy: remedy.map(str::to_owned),
+            found: found.to_message(),
+            remedy,
         }
     }
 
-    pub(super) fn error(what: &'static str, found: impl ToString, remedy: Option<&str>) -> Self {
+    pub(super) fn error(
+        what: &'static str,
+        found: impl ToMessage,
+        remedy: Option<Message>,
+    ) -> Self {
         Self::new(what, CheckOutcome::Error, found, remedy)
     }
 
@@ -46,30 +53,40 @@ impl Check {
 
 pub(super) struct Checklist<'a> {
     checks: Vec<Check>,
+    connections: Connections,
     show: &'a mut dyn FnMut(&Check),
 }
 
 impl<'a> Checklist<'a> {
     /// An empty one; `show` hears each check at once.
-    pub(super) fn new(show: &'a mut dyn FnMut(&Check)) -> Self {
+    pub(super) fn new(connections: Connections, show: &'a mut dyn FnMut(&Check)) -> Self {
         let checks = Vec::new();
-        Self { checks, show }
+        Self {
+            checks,
+            connections,
+            show,
+        }
     }
 
-    pub(super) fn ok(&mut self, what: &'static str, found: impl ToString) {
+    pub(super) fn ok(&mut self, what: &'static str, found: impl ToMessage) {
         self.note(Check::new(what, CheckOutcome::Ok, found, None));
     }
 
     pub(super) fn warning(
         &mut self,
         what: &'static str,
-        found: impl ToString,
-        remedy: Option<&str>,
+        found: impl ToMessage,
+        remedy: Option<Message>,
     ) {
         self.note(Check::new(what, CheckOutcome::Warning, found, remedy));
     }
 
-    pub(super) fn error(&mut self, what: &'static str, found: impl ToString, remedy: Option<&str>) {
+    pub(super) fn error(
+        &mut self,
+        what: &'static str,
+        found: impl ToMessage,
+        remedy: Option<Message>,
+    ) {
         self.note(Check::error(what, found, remedy));
     }
 
@@ -78,7 +95,9 @@ impl<'a> Checklist<'a> {
         result.map_err(|check| self.note(check)).ok()
     }
 
-    fn note(&mut self, check: Check) {
+    fn note(&mut self, mut check: Check) {
+        check.found = self.connections.complete(&check.found);
+        check.remedy = check.remedy.map(|it| self.connections.complete(&it));
         (self.show)(&check);
         self.checks.push(check);
     }

@@ -17,6 +17,7 @@ use crate::etcd::session::AuthSession;
 use crate::exit::Fatal;
 use crate::pipeline::scope::Prefixes;
 use crate::replica::{Claim, Contact, ContactError, Revisions, first_contact};
+use crate::text::{Command, message};
 
 pub(super) async fn check(
     config: &Config,
@@ -42,7 +43,7 @@ pub(super) async fn check(
                 None
             };
             return match exchanged {
-                Some(why) => report.error("standby", why, Some(EXCHANGE)),
+                Some(why) => report.error("standby", why, Some(EXCHANGE.into())),
                 None => report.error("standby", error, None),
             };
         }
@@ -115,13 +116,13 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
              to {}",
             contact.cluster
         );
-        report.error("standby", found, Some("name one cluster only"));
+        report.error("standby", found, Some("name one cluster only".into()));
         return false;
     }
     let silent = client.endpoints.len() - clusters.len();
     if silent > 0 {
         let found = format!("no answer from {silent} of --standby-endpoints");
-        report.warning("standby", found, Some("bring these members back"));
+        report.warning("standby", found, Some("bring these members back".into()));
     }
     true
 }
@@ -146,15 +147,16 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     }
     let found =
         "the standby has its own: watches and locks of clients end when they are moved to it";
-    let mut primary = config.primary_options();
-    if config.source.peers().is_none() {
-        primary += " --source=watch";
-    }
-    let remedy = format!(
-        "to change that, begin with a copy of the primary: `etcd-syncer seed {primary} seed.db` writes \
-         it, and prints the commands that come next"
-    );
-    report.warning("revisions", found, Some(&remedy));
+    let seed = match config.source.peers() {
+        Some(_) => Command::syncer("seed seed.db"),
+        None => Command::syncer("seed seed.db --source=watch"),
+    };
+    let remedy = message![
+        "to change that, begin with a copy of the primary: ",
+        seed,
+        " writes it, and prints the commands that come next"
+    ];
+    report.warning("revisions", found, Some(remedy));
 }
 
 /// Whether the stream survives every request that the primary accepts, on each member of both
@@ -188,7 +190,7 @@ async fn check_limits(
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
-        report.warning("limits", found, Some(&remedy));
+        report.warning("limits", found, Some(remedy.into()));
     }
     // The checks above note only warnings and errors.
     if report.count() == noted && !ours.is_empty() {
@@ -205,7 +207,7 @@ fn check_known(side: &str, silent: &[String], report: &mut Checklist<'_>) {
         let names = silent.join(", ");
         let found = format!("what {names} of the {side} can take is not known, as no answer came");
         let remedy = format!("name its client URL in --{side}-endpoints, or bring it back");
-        report.warning("limits", found, Some(&remedy));
+        report.warning("limits", found, Some(remedy.into()));
     }
 }
 
@@ -225,7 +227,7 @@ fn check_room(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut C
     );
     let quota = used.saturating_mul(2).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
-    report.error("limits", found, Some(&remedy));
+    report.error("limits", found, Some(remedy.into()));
 }
 
 async fn check_requests(
@@ -257,7 +259,7 @@ async fn check_requests(
                  does not fit then",
                 least.name
             );
-            report.warning("limits", found, Some(&remedy));
+            report.warning("limits", found, Some(remedy.into()));
         }
         Fit::NotAll => {
             let found = format!(
@@ -265,7 +267,7 @@ async fn check_requests(
                  {least_said}: the stream halts at the first entry that does not fit",
                 least.name
             );
-            report.error("limits", found, Some(&remedy));
+            report.error("limits", found, Some(remedy.into()));
         }
     }
 }

@@ -9,11 +9,12 @@ use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved::checkpoint_key;
 use crate::replica::following;
+use crate::text::{Command, message};
 use crate::watch::{self, NOT_ROOT, NOT_SHARED};
 
 /// All checks for a watch; `show` hears each at once.
 pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
-    let mut report = Checklist::new(show);
+    let mut report = Checklist::new(config.connections(), show);
     if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
         report.error("primary", fatal, None);
     }
@@ -72,7 +73,7 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
     let (used_bytes, members) = sizes
         .map(|(status, members)| (u64::try_from(status.db_size()).ok(), members))
         .unwrap_or_default();
-    check_learners(config, &members, report);
+    check_learners(&members, report);
     host::check(config, used_bytes, report);
     let primary = SurveyedPrimary {
         cluster: watched.id,
@@ -84,20 +85,17 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
     Ok(())
 }
 
-fn check_learners(config: &Config, members: &[Member], report: &mut Checklist<'_>) {
+fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
     for learner in members
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty())
     {
-        let primary = config.primary_options();
-        let remedy = format!(
-            "if it was this stream's, `etcd-syncer detach {primary} --member={}` removes it",
-            learner.id
-        );
+        let detach = Command::syncer("detach").option("member", learner.id);
+        let remedy = message!["if it was this stream's, ", detach, " removes it"];
         report.warning(
             "learner",
             "the primary has one, and a watch needs none",
-            Some(&remedy),
+            Some(remedy),
         );
     }
 }
@@ -123,7 +121,7 @@ pub(super) async fn check_distribution(
         let found = format!(
             "the primary has the keys of {name}, whose embedded etcd makes a voter of every learner"
         );
-        let remedy = Some("use --source watch, which needs no learner");
+        let remedy = Some("use --source watch, which needs no learner".into());
         match cluster
             .read(format!("{name}/apiaddresses").as_bytes())
             .await

@@ -7,11 +7,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::report;
 use crate::client::aloud;
 use crate::config::{self, EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::commands::{Connections, Reached};
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::check::{CheckOptions, CheckReport, Differences, Kind};
 use crate::switchover::members::{self, Verdict};
-use crate::text::Escape as _;
+use crate::text::{Command, Escape as _, Side, ToMessage as _, message};
 use crate::zookeeper::request::Request;
 
 /// Options of `check`.
@@ -105,7 +106,9 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if args.members {
         let report =
             runtime.block_on(aloud("comparing the members", members::compare(&primary)))?;
-        report::print(&report, args.json, print_members)?;
+        report::print(&report, args.json, |report, out| {
+            print_members(report, &primary.reached, out)
+        })?;
         return Ok(match report.verdict {
             Verdict::Same if report.unreachable.is_empty() => Exit::Ok,
             Verdict::Same => Exit::CannotTell,
@@ -119,6 +122,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         quick: args.quick,
         bytes_per_second_max: args.max_rate,
     };
+    let connections = options
+        .standby
+        .connections(Some(&options.primary), &options.stream);
+    let cannot_tell = |fatal: Fatal| cannot_tell(fatal).completed(&connections);
     // Nothing is drawn where no person watches.
     let bar = ProgressBar::no_length();
     if let Ok(style) = ProgressStyle::with_template(BAR) {
@@ -138,7 +145,12 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         report = repairing.map_err(cannot_tell)?;
     }
     bar.finish_and_clear();
-    report::print(&report, args.json, print)?;
+    for problem in &mut report.ledger {
+        *problem = connections.complete(problem);
+    }
+    report::print(&report, args.json, |report, out| {
+        print(report, &connections, out)
+    })?;
     Ok(match (report.is_equal(), &report.not_compared) {
         (true, None) => Exit::Ok,
         (true, Some(_)) => Exit::CannotTell,
@@ -146,7 +158,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     })
 }
 
-fn print(report: &CheckReport, out: &mut impl Write) -> io::Result<()> {
+fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
     let (keys, bytes, seconds) = (
         counted(report.keys, "key"),
         counted(report.bytes, "byte"),
@@ -192,17 +204,25 @@ fn print(report: &CheckReport, out: &mut impl Write) -> io::Result<()> {
         };
         return writeln!(out, "{what}");
     }
+    let resync = Command::syncer("resync");
     let remedy = if report.needs_snapshot() {
-        "run `etcd-syncer resync`, and start the syncer again: it compares a snapshot of the primary \
-         with the standby, and writes what differs"
+        message![
+            "run ",
+            resync,
+            ", and start the syncer again: it compares a snapshot of the primary with the standby, \
+             and writes what differs"
+        ]
     } else if report.repaired.is_some() {
-        "what is left needs the primary's values: start the syncer with --primary-endpoints. If it has \
-         them or none runs, the primary may have been restored from a backup: promote the standby, or \
-         give its later writes up with `etcd-syncer resync`"
+        message![
+            "what is left needs the primary's values: start the syncer with --primary-endpoints. If \
+             it has them or none runs, the primary may have been restored from a backup: promote \
+             the standby, or give its later writes up with ",
+            resync
+        ]
     } else {
-        "mend it with --repair"
+        "mend it with --repair".into()
     };
-    writeln!(out, "DIFFERENT: {remedy}")
+    writeln!(out, "DIFFERENT: {}", connections.complete(&remedy))
 }
 
 fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Result<()> {
@@ -224,11 +244,15 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
     Ok(())
 }
 
-fn print_all(lines: &[String], out: &mut impl Write) -> io::Result<()> {
+fn print_all(lines: &[impl std::fmt::Display], out: &mut impl Write) -> io::Result<()> {
     lines.iter().try_for_each(|line| writeln!(out, "{line}"))
 }
 
-fn print_members(report: &members::MembersReport, out: &mut impl Write) -> io::Result<()> {
+fn print_members(
+    report: &members::MembersReport,
+    primary: &Reached,
+    out: &mut impl Write,
+) -> io::Result<()> {
     for member in &report.members {
         let leader = if member.is_leader { ", leader" } else { "" };
         let auth = match (member.auth_revision, member.users_digest) {
@@ -258,11 +282,12 @@ fn print_members(report: &members::MembersReport, out: &mut impl Write) -> io::R
         ),
         Verdict::Off(ids) => {
             for id in ids {
+                let remove = Command::etcdctl(Side::Primary, "member remove").arg(id);
                 writeln!(
                     out,
                     "MEMBER {id} IS OFF: most of the others hold the same, and it does not. Do not let \
-                     it become the leader: `etcdctl member remove {id}`, delete its data directory, \
-                     and add it again"
+                     it become the leader: {}, delete its data directory, and add it again",
+                    primary.connect(remove).to_message()
                 )?;
             }
             Ok(())

@@ -109,7 +109,8 @@ pub fn main() -> Result<Exit, Fatal> {
     process::note_retired(given.retired);
     execute(given.options.command, &given.sources).map_err(|mut fatal| {
         if fatal.exit == Exit::Usage {
-            fatal.message = given.sources.file.locate(&fatal.message);
+            let place = given.sources.file.locate(&fatal.message);
+            fatal.message.push(&place.unwrap_or_default());
         }
         fatal
     })

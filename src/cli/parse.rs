@@ -83,7 +83,8 @@ fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
     }
     let message = wrong(&error).message;
     let without_tips = message.split("\n\n").next().unwrap_or_default();
-    Fatal::new(Exit::Usage, file.locate(without_tips))
+    let place = file.locate(without_tips).unwrap_or_default();
+    Fatal::new(Exit::Usage, without_tips).followed_by(place)
 }
 
 /// Removes the variables that are set to nothing.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::report;
 use crate::config::{LogFormat, StandbyArgs, StreamArgs};
-use crate::etcd::commands::{Commands, Reached};
+
 use crate::etcd::ids::{ClusterId, RaftIndex, Revision};
 use crate::etcd::plural::counted;
 use crate::etcd::version::Version;
@@ -80,7 +80,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     if replica.exact_replay_max == ReplayLimit::Auto {
         replica.exact_replay_max = FILES_REPLAY_LIMIT;
     }
-    let commands = Commands::new(&standby.reached, &Reached::default(), &replica.stream, "");
+    let connections = standby.connections(None, &replica.stream);
     let options = replay::ReplayOptions {
         from,
         primary_version: args.primary_version,
@@ -95,10 +95,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let done = super::runtime()?.block_on(async {
         let stop = super::process::stop_on_signals(std::future::ready(()))?;
         let replayed = Box::pin(replay::run(standby.open(), options, stop)).await;
-        replayed.map_err(|fatal| Fatal {
-            message: commands.complete(&fatal.message),
-            ..fatal
-        })
+        replayed.map_err(|fatal| fatal.completed(&connections))
     })?;
     // As a `Value`, its fields are printed in alphabetical order.
     report::print(&json!(done), args.json, |_, out| print(&done, out))?;

@@ -19,9 +19,11 @@ pub(super) struct Args {
 
 pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
+    let connections = standby.connections(None, &args.stream.name);
     let resyncing = resync::resync(standby.open(), &args.stream.name);
     let done = super::runtime()?.block_on(aloud("marking the stream", resyncing));
-    let before = done.map_err(|error| Fatal::new(exit(&error), error))?;
+    let before = done.map_err(|error| Fatal::new(exit(&error), error));
+    let before = before.map_err(|fatal| fatal.completed(&connections))?;
     let again = match before.member {
         // After a way back the learner is still to be added.
         MemberId(0) => "add the learner to the primary".to_owned(),

@@ -23,7 +23,7 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
         board.peer_port = config.standby.peer_port.clone();
         board.events = events;
         board.check_every = config.replica.check_every;
-        board.commands = config.commands();
+        board.connections = config.connections();
         let board = Arc::new(board);
         super::progress::watch(Arc::clone(&board));
         let ending = Arc::clone(&board);

@@ -14,7 +14,7 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::seed::{From, SeedOptions, SeedReport};
-use crate::text::shell_word;
+use crate::text::Command;
 use crate::tls::Target;
 
 /// Options of `seed`.
@@ -110,10 +110,10 @@ struct Next<'a> {
     #[serde(flatten)]
     report: &'a SeedReport,
     /// One for each member.
-    restore: Vec<String>,
+    restore: Vec<Command>,
     /// None for a watch.
-    add_learner: Option<String>,
-    run: String,
+    add_learner: Option<Command>,
+    run: Command,
 }
 
 impl<'a> Next<'a> {
@@ -126,15 +126,13 @@ impl<'a> Next<'a> {
         let restore = names.map(|name| {
             let own = members.iter().filter(|(other, _)| other == name);
             let urls: Vec<&str> = own.map(|(_, url)| url.as_str()).collect();
-            command(&[
-                "etcdutl snapshot restore",
-                &shell_word(&report.file.display().to_string()),
-                &option("name", name),
-                &option("initial-cluster", &list),
-                &option("initial-cluster-token", &token),
-                &option("initial-advertise-peer-urls", &urls.join(",")),
-                &option("data-dir", &format!("{name}.etcd")),
-            ])
+            Command::etcdutl("snapshot restore")
+                .arg(report.file.display())
+                .option("name", name)
+                .option("initial-cluster", &list)
+                .option("initial-cluster-token", &token)
+                .option("initial-advertise-peer-urls", urls.join(","))
+                .option("data-dir", format!("{name}.etcd"))
         });
         let is_tls = report
             .primary_peer_urls
@@ -143,27 +141,22 @@ impl<'a> Next<'a> {
         let scheme = if is_tls { "https" } else { "http" };
         let peer_urls = members.iter().unique_by(|(name, _)| name);
         let peer_urls = peer_urls.map(|(_, url)| url).join(",");
-        let peer_urls = option("standby-peer-urls", &peer_urls);
+        let endpoints = report.primary_endpoints.join(",");
         let run = if source == SourceKind::Watch {
-            command(&[
-                "etcd-syncer run --source watch",
-                &option("stream", &report.stream),
-                &option("primary-endpoints", &report.primary_endpoints.join(",")),
-                "--standby-endpoints=http://HOST1:2379",
-                &peer_urls,
-            ])
+            Command::syncer("run --source watch")
+                .option("stream", &report.stream)
+                .option("primary-endpoints", endpoints)
         } else {
-            command(&[
-                "etcd-syncer run",
-                &option("stream", &report.stream),
-                &option("primary-peer-urls", &report.primary_peer_urls.join(",")),
-                &option("primary-endpoints", &report.primary_endpoints.join(",")),
-                &format!("--listen-peer-url={scheme}://0.0.0.0:2390"),
-                &format!("--advertise-peer-url={scheme}://THIS_HOST:2390"),
-                "--standby-endpoints=http://HOST1:2379",
-                &peer_urls,
-            ])
+            Command::syncer("run")
+                .option("stream", &report.stream)
+                .option("primary-peer-urls", report.primary_peer_urls.join(","))
+                .option("primary-endpoints", endpoints)
+                .option("listen-peer-url", format!("{scheme}://0.0.0.0:2390"))
+                .option("advertise-peer-url", format!("{scheme}://THIS_HOST:2390"))
         };
+        let run = run
+            .option("standby-endpoints", "http://HOST1:2379")
+            .option("standby-peer-urls", peer_urls);
         Self {
             report,
             restore: restore.collect(),
@@ -177,14 +170,6 @@ impl<'a> Next<'a> {
             run,
         }
     }
-}
-
-fn command(parts: &[&str]) -> String {
-    parts.join(" ")
-}
-
-fn option(name: &str, value: &str) -> String {
-    format!("--{name}={}", shell_word(value))
 }
 
 fn print(next: &Next<'_>, out: &mut impl Write) -> io::Result<()> {
@@ -251,7 +236,7 @@ mod tests {
             &members.map(|text| member(text).unwrap()),
         );
         assert_eq!(
-            next.restore,
+            Vec::from_iter(next.restore.iter().map(Command::to_string)),
             [("a", "http://a:1"), ("b", "http://b:1,http://b:2")].map(|(name, urls)| format!(
                 "etcdutl snapshot restore 'my seed.db' --name={name} \
                  --initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2 \
@@ -260,12 +245,13 @@ mod tests {
             ))
         );
         let quoted = r"--primary-peer-urls=$'http://p:2380\073\140x\140\047' --primary-endpoints=http://p:2379";
-        assert!(next.run.contains(quoted), "{}", next.run);
+        let run = next.run.to_string();
+        assert!(run.contains(quoted), "{run}");
         let add = "etcdctl --endpoints=http://p:2379 member add etcd-syncer-default --learner \
                    --peer-urls=http://THIS_HOST:2390";
-        assert_eq!(next.add_learner.as_deref(), Some(add));
+        assert_eq!(next.add_learner.unwrap().to_string(), add);
         let ordered = " --standby-peer-urls=http://a:1,http://b:1";
-        assert!(next.run.ends_with(ordered), "{}", next.run);
+        assert!(run.ends_with(ordered), "{run}");
         for bad in ["", "a", "=http://a:1", "a="] {
             assert!(member(bad).is_err(), "{bad}");
         }

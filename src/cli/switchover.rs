@@ -12,6 +12,7 @@ use super::ask::confirm;
 use super::report::{self, unwritten};
 use crate::client::aloud;
 use crate::config::{self, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use crate::etcd::commands::Reached;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::drill::DrillSite;
@@ -19,7 +20,7 @@ use crate::switchover::steps::Done;
 use crate::switchover::{
     self, Assessment, Caveat, Clusters, Course, Forecast, Handover, Presence, Remains,
 };
-use crate::text::Escape as _;
+use crate::text::{Escape as _, printable};
 
 /// What both need to know.
 #[derive(Debug, clap::Args)]
@@ -131,7 +132,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
             out,
             "\nThe rest describes the copy, as a promotion would report it."
         )?;
-        print(report, out)?;
+        print(report, &Reached::default(), out)?;
         writeln!(
             out,
             "\nThis was a rehearsal: the copy is gone, and nothing changed."
@@ -142,7 +143,12 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
 
 pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
     if args.forget {
-        return forget(&args.common, args.force);
+        let options = Clusters {
+            force: args.force,
+            ..options(&args.common)?
+        };
+        let forgotten = forget(&args.common, &options);
+        return forgotten.map_err(|fatal| fatal.completed(&options.connections()));
     }
     let mut options = Clusters {
         remains: Remains {
@@ -179,15 +185,11 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
     })
 }
 
-fn forget(args: &Common, force: bool) -> Result<Exit, Fatal> {
-    let options = Clusters {
-        force,
-        ..options(args)?
-    };
+fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
     let runtime = super::runtime()?;
     runtime.block_on(aloud(
         "reading the promotion",
-        Box::pin(switchover::check_forget(&options)),
+        Box::pin(switchover::check_forget(options)),
     ))?;
     if args.dry_run {
         let what = "our keys below -etcd-syncer-meta-/ and our user would be removed";
@@ -199,7 +201,7 @@ fn forget(args: &Common, force: bool) -> Result<Exit, Fatal> {
                         so does the guard of the old primary.";
         confirm(question, "nothing was removed")?;
     }
-    let forgetting = switchover::forget(&options, show);
+    let forgetting = switchover::forget(options, show);
     runtime.block_on(aloud("removing our records", forgetting))?;
     Ok(Exit::Ok)
 }
@@ -220,7 +222,12 @@ enum Move {
     Switchover { hold: Option<Duration> },
 }
 
-fn run(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
+fn run(args: &Common, options: Clusters, kind: Move) -> Result<Exit, Fatal> {
+    let connections = options.connections();
+    check_and_execute(args, options, kind).map_err(|fatal| fatal.completed(&connections))
+}
+
+fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> {
     let is_planned = matches!(kind, Move::Switchover { .. });
     let runtime = super::runtime()?;
     runtime.block_on(aloud("asking both clusters", options.find_members()));
@@ -243,7 +250,7 @@ fn run(args: &Common, mut options: Clusters, kind: Move) -> Result<Exit, Fatal> 
     let looking = forecast(&options, &known, is_planned.then_some(course));
     let forecast = runtime.block_on(aloud("comparing what clients have seen", looking))?;
     if let Some(hook) = &options.handover.on_open {
-        let command = hook.command.replace(char::is_control, " ");
+        let command = printable(&hook.command);
         writeln!(err, "on-open  {command}").map_err(unwritten)?;
     }
     if args.dry_run {
@@ -290,7 +297,7 @@ async fn execute(
         }
     };
     report::print(&report, args.json, |report, out| {
-        print(report, out)?;
+        print(report, &options.standby.reached, out)?;
         print_old_primary(report, out)
     })?;
     if let Move::Switchover { hold: Some(time) } = kind {

@@ -150,7 +150,7 @@ pub(super) async fn check(
         report.process = Some(
             describe(&standby, stream)
                 .await
-                .unwrap_or_else(|it| it.message),
+                .unwrap_or_else(|it| it.to_string()),
         );
     }
     report::print(&report, as_json, print)?;

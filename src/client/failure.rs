@@ -14,6 +14,7 @@ use tonic::Code;
 
 use crate::etcd::session;
 use crate::exit::{Exit, Fatal};
+use crate::text::{Command, Message, Side, ToMessage, message};
 
 /// Why a request did not succeed. The texts are those of a stream about its standby;
 /// [`Failure::reason`] gives the bare message, for any cluster.
@@ -26,10 +27,7 @@ pub enum Failure {
     #[error("no answer: {0}")]
     Unknown(String),
     /// The standby is out of space. It may have been applied.
-    #[error(
-        "the standby is out of space ({0}): compact and defragment it or raise \
-         --quota-backend-bytes, then clear the alarm with `etcdctl alarm disarm`"
-    )]
+    #[error("{}", self.to_message())]
     NoSpace(String),
     /// Not applied: the request is larger than the standby takes.
     #[error("the standby refuses the size of the request: {0}")]
@@ -38,23 +36,17 @@ pub enum Failure {
     #[error("the standby refuses the number of operations: {0}")]
     TooManyOps(String),
     /// Not applied: the standby lacks a key or a lease that it should have.
-    #[error(
-        "the standby lacks what this stream wrote to it ({0}): something else writes to the standby; \
-         stop that, and begin with `etcd-syncer resync`"
-    )]
+    #[error("{}", self.to_message())]
     Diverged(String),
     /// Not applied: the standby has no such lease.
-    #[error(
-        "the standby lacks a lease that this stream made ({0}): it expired or was revoked there, and \
-         the keys attached to it are gone; `etcd-syncer resync` brings them back"
-    )]
+    #[error("{}", self.to_message())]
     LeaseNotFound(String),
     /// Not applied: the requested state already holds.
     #[error("done already: {0}")]
     Already(String),
     /// Not applied, and never will be.
-    #[error("the standby refuses the request: {0}")]
-    Refused(String),
+    #[error("{}", self.to_message())]
+    Refused(Message),
 }
 
 impl Failure {
@@ -93,7 +85,7 @@ impl Failure {
             | Code::Unauthenticated
             | Code::Unimplemented
             | Code::NotFound
-            | Code::AlreadyExists => Self::Refused(text),
+            | Code::AlreadyExists => Self::Refused(text.into()),
             Code::Ok
             | Code::Cancelled
             | Code::Unknown
@@ -117,9 +109,18 @@ impl Failure {
             | Self::TooManyOps(what)
             | Self::Diverged(what)
             | Self::LeaseNotFound(what)
-            | Self::Already(what)
-            | Self::Refused(what) => what,
+            | Self::Already(what) => what,
+            Self::Refused(what) => what,
         }
+    }
+
+    /// The same with the command that a refusal may suggest.
+    #[must_use]
+    pub fn detail(&self) -> Message {
+        if let Self::Refused(what) = self {
+            return what.clone();
+        }
+        self.reason().into()
     }
 
     /// True if the cluster asks for a login, or for another one.
@@ -161,6 +162,35 @@ impl Failure {
     }
 }
 
+impl ToMessage for Failure {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::NoSpace(what) => message![
+                "the standby is out of space ({what}): compact and defragment it or raise \
+                 --quota-backend-bytes, then clear the alarm with ",
+                Command::etcdctl(Side::Standby, "alarm disarm")
+            ],
+            Self::Diverged(what) => message![
+                "the standby lacks what this stream wrote to it ({what}): something else writes to \
+                 the standby; stop that, and begin with ",
+                Command::syncer("resync")
+            ],
+            Self::LeaseNotFound(what) => message![
+                "the standby lacks a lease that this stream made ({what}): it expired or was \
+                 revoked there, and the keys attached to it are gone; ",
+                Command::syncer("resync"),
+                " brings them back"
+            ],
+            Self::Refused(what) => message!["the standby refuses the request: ", what],
+            Self::NotApplied(_)
+            | Self::Unknown(_)
+            | Self::TooLarge(_)
+            | Self::TooManyOps(_)
+            | Self::Already(_) => Message::plain(self),
+        }
+    }
+}
+
 /// For commands that end at the first one.
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
@@ -177,7 +207,9 @@ type Meaning = fn(String) -> Failure;
 /// Parts of etcd's error messages, and the failure that each stands for.
 const TEXTS: [(&str, Meaning); 22] = [
     // For a user without a password this comes with no code.
-    ("authentication failed", Failure::Refused),
+    ("authentication failed", |text| {
+        Failure::Refused(text.into())
+    }),
     ("database space exceeded", Failure::NoSpace),
     ("request is too large", Failure::TooLarge),
     ("larger than max", Failure::TooLarge),

@@ -43,8 +43,7 @@ pub use watch::{Watch, Watched, record};
 use crate::etcd::channel::ChannelTimeouts;
 use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
 use crate::exit::{Exit, Fatal};
-use crate::text::Escape as _;
-use crate::text::shell_word;
+use crate::text::{Command, Escape as _, Side, message};
 
 /// Above the 5 s of etcd's `--grpc-keepalive-min-time`, below which it closes the connection.
 const PING_EVERY: Duration = Duration::from_secs(6);
@@ -56,16 +55,19 @@ pub struct Role {
     pub name: &'static str,
     /// The prefix of its option names.
     pub options: &'static str,
+    side: Side,
 }
 
 impl Role {
     pub const PRIMARY: Self = Self {
         name: "primary",
         options: "--primary-",
+        side: Side::Primary,
     };
     pub const STANDBY: Self = Self {
         name: "standby",
         options: "--standby-",
+        side: Side::Standby,
     };
 
     /// The same options, and another name in messages.
@@ -288,7 +290,7 @@ impl Cluster {
             if session::wants_login(status) {
                 self.session.note_refused();
                 if self.session.credentials().is_none() && !session::is_overtaken(status) {
-                    return Failure::Refused(self.no_login(status.message()));
+                    return Failure::Refused(self.no_login(status.message()).into());
                 }
             }
             if status.message().contains("permission denied") {
@@ -347,7 +349,7 @@ impl Cluster {
                 Failure::Unknown(what) | Failure::NotApplied(what) => {
                     Failure::NotApplied(self.told_by(&what))
                 }
-                Failure::Refused(what) => Failure::Refused(self.refused_login(&what)),
+                Failure::Refused(what) => Failure::Refused(self.refused_login(&what).into()),
                 same @ (Failure::NoSpace(_)
                 | Failure::TooLarge(_)
                 | Failure::TooManyOps(_)
@@ -370,7 +372,7 @@ impl Cluster {
     }
 
     fn refused_login(&self, what: &str) -> String {
-        let Role { name, options } = self.options.role;
+        let Role { name, options, .. } = self.options.role;
         let user = self.session.credentials().map(|user| user.name.as_str());
         let user = user.unwrap_or_default().in_quotes();
         let mut text = format!(
@@ -389,7 +391,7 @@ impl Cluster {
         text
     }
 
-    fn not_root(&self, what: &str) -> String {
+    fn not_root(&self, what: &str) -> crate::text::Message {
         let named = self.session.credentials().map(|user| user.name.clone());
         // On a standby, the user of our certificate may not exist yet.
         let certified = self
@@ -397,17 +399,17 @@ impl Cluster {
             .certified()
             .filter(|_| self.options.role == Role::PRIMARY);
         match named.or(certified) {
-            Some(user) => format!(
-                "{what}: user {} needs role root there: `etcdctl user grant-role {} root`",
-                user.in_quotes(),
-                shell_word(&user)
-            ),
-            None => self.no_login(what),
+            Some(user) => {
+                let grant = Command::etcdctl(self.options.role.side, "user grant-role");
+                let (grant, user) = (grant.names([&user, "root"]), user.in_quotes());
+                message!["{what}: user {user} needs role root there: ", grant]
+            }
+            None => self.no_login(what).into(),
         }
     }
 
     fn no_login(&self, what: &str) -> String {
-        let Role { name, options } = self.options.role;
+        let Role { name, options, .. } = self.options.role;
         match self.session.certified().map(|user| user.in_quotes()) {
             Some(user) => format!(
                 "{what}: the {name} has auth enabled and does not let us in by our certificate, as \
@@ -424,8 +426,8 @@ impl Cluster {
     /// The error that names the failed action and the cluster.
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
-        let (name, why) = (self.options.role.name, failure.reason());
-        Fatal::new(Exit::Failed, format!("cannot {what} the {name}: {why}"))
+        let (name, why) = (self.options.role.name, failure.detail());
+        Fatal::new(Exit::Failed, message!["cannot {what} the {name}: ", why])
     }
 }
 

@@ -63,17 +63,9 @@ impl Cluster {
             let asked: Result<etcdpb::AuthDone, _> = self.send(DOWNGRADE, &request).await;
             let is_at_least_3_5 = match asked {
                 Ok(_) => minor > 4,
-                Err(
-                    Failure::Refused(what) | Failure::Unknown(what) | Failure::NotApplied(what),
-                ) if what.contains("downgrade job in progress") => minor > 5,
-                Err(Failure::Refused(what) | Failure::Unknown(what))
-                    if what.contains("invalid downgrade target version") =>
-                {
-                    continue;
-                }
-                Err(
-                    Failure::Refused(what) | Failure::Unknown(what) | Failure::NotApplied(what),
-                ) if what.contains("cluster version not found") => break,
+                Err(why) if why.reason().contains("downgrade job in progress") => minor > 5,
+                Err(why) if why.reason().contains("invalid downgrade target version") => continue,
+                Err(why) if why.reason().contains("cluster version not found") => break,
                 Err(other) => return Err(other),
             };
             self.place().unsettled_since = None;

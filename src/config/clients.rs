@@ -12,7 +12,7 @@ use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{REQUIRED, min_version, required_list};
 use crate::client::{Cluster, ClusterOptions, Role};
-use crate::etcd::commands::Reached;
+use crate::etcd::commands::{Connections, Reached};
 use crate::etcd::secret::Credentials;
 use crate::etcd::session::AuthSession;
 use crate::exit::{Exit, Fatal};
@@ -174,6 +174,17 @@ pub struct Client {
 }
 
 impl Client {
+    /// The options for commands about a stream whose standby this is.
+    #[must_use]
+    pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
+        Connections {
+            standby: self.reached.clone(),
+            primary: primary.map(|it| it.reached.clone()).unwrap_or_default(),
+            stream: stream.to_owned(),
+            peer_urls: "URL".to_owned(),
+        }
+    }
+
     /// The cluster, whose questions are repeated for so long if it does not answer. Nothing is
     /// connected yet.
     #[must_use]

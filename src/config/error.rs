@@ -80,6 +80,6 @@ pub enum ConfigError {
 
 impl From<ConfigError> for Fatal {
     fn from(error: ConfigError) -> Self {
-        Self::new(Exit::Usage, error)
+        Self::new(Exit::Usage, error.to_string())
     }
 }

@@ -86,22 +86,18 @@ impl File {
 
     /// An error message, followed by the line of the first option that it names.
     #[must_use]
-    pub fn locate(&self, message: &str) -> String {
+    pub fn locate(&self, message: &str) -> Option<String> {
         let mut words = message.split(|c: char| !c.is_ascii_lowercase() && c != '-');
         let named = words.find_map(|word| word.strip_prefix("--"));
         let mut entries = self.entries.iter();
-        let Some(Entry { name, line, values }) = entries.find(|it| named == Some(&it.name)) else {
-            return message.to_owned();
-        };
+        let Entry { name, line, values } = entries.find(|it| named == Some(&it.name))?;
         let state = if values.is_empty() {
             "has no value"
         } else {
             "is set here"
         };
-        format!(
-            "{message}\n  {}: line {line}: {name} {state}",
-            self.path.display()
-        )
+        let path = self.path.display();
+        Some(format!("\n  {path}: line {line}: {name} {state}"))
     }
 }
 

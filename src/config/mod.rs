@@ -45,7 +45,7 @@ use std::time::Duration;
 use tracing::Level;
 
 use crate::client::Role;
-use crate::etcd::commands::{Commands, Reached};
+use crate::etcd::commands::Connections;
 use crate::replica;
 use crate::replica::standby::{Etcd, PeerPort};
 use crate::tls::{Link, Tls};
@@ -272,27 +272,15 @@ impl Config {
         format!("{scheme}://{host}:{}", self.listen_status.port())
     }
 
-    /// Commands for the clusters that this process knows.
+    /// The options for the commands that messages suggest.
     #[must_use]
-    pub fn commands(&self) -> Commands {
-        let primary = self.primary.as_ref().map(|primary| &primary.reached);
-        self.commands_for(primary.unwrap_or(&Reached::default()), &self.url())
-    }
-
-    /// The same with this way to the primary, and these URLs of the learner.
-    #[must_use]
-    pub fn commands_for(&self, primary: &Reached, urls: &str) -> Commands {
-        Commands::new(&self.standby.reached, primary, &self.replica.stream, urls)
-    }
-
-    /// By which options other subcommands reach the primary.
-    #[must_use]
-    pub fn primary_options(&self) -> String {
-        let primary = self.primary.as_ref();
-        primary.map_or_else(
-            || "--primary-endpoints=URL".to_owned(),
-            |primary| primary.reached.as_primary(),
-        )
+    pub fn connections(&self) -> Connections {
+        Connections {
+            peer_urls: self.url(),
+            ..self
+                .standby
+                .connections(self.primary.as_ref(), &self.replica.stream)
+        }
     }
 
     /// A way to the standby, which begins with this endpoint; nothing is connected yet.

@@ -11,6 +11,7 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::replica::standby::Etcd;
 use crate::replica::{ContactError, Replica, resync, state_file};
 use crate::status::Phase;
+use crate::text::Command;
 
 /// How long a halt may wait for the standby to say whose the stream is.
 const FENCE_PATIENCE: Duration = Duration::from_secs(5);
@@ -54,7 +55,7 @@ impl Turn {
             tracing::warn!("{}", halt.reason);
             return halt.exit;
         }
-        halt.reason = self.config.commands().complete(&halt.reason);
+        halt.reason = self.board.connections.complete(&halt.reason);
         // The guard finds out whether that is a promotion, and so no error.
         if halt.exit == Exit::Fenced {
             tracing::info!(reason = %halt.reason, "replication has ended");
@@ -75,10 +76,11 @@ impl Turn {
     pub(super) async fn disown(&self) {
         let (mut standby, stream) = (self.standby(), &self.config.replica.stream);
         if let Err(error) = resync::disown(&mut standby, stream, &self.holder).await {
+            let resync = self.board.connections.complete(&Command::syncer("resync"));
             tracing::error!(
                 %error,
                 "cannot note in the standby that the primary has another history: start no other \
-                 process of this stream before `etcd-syncer resync`"
+                 process of this stream before {resync}"
             );
         }
     }

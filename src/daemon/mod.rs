@@ -98,10 +98,7 @@ pub async fn run(
         ended = Box::pin(replicate_and_guard(&process)) => ended,
         Some(fatal) = Box::pin(zookeeper::name_clash(&process.config)) => Err(fatal),
     };
-    ended.map_err(|fatal| Fatal {
-        message: process.board.commands.complete(&fatal.message),
-        ..fatal
-    })
+    ended.map_err(|fatal| fatal.completed(&process.board.connections))
 }
 
 async fn replicate_and_guard(process: &Process) -> Result<Exit, Fatal> {

@@ -57,8 +57,8 @@ impl Process {
         let standby = self.config.standby_client(None);
         let show = |what| {
             self.board.phase.send_replace(match what {
-                WaitsFor::Standby(what) => Phase::Contacting(what),
-                WaitsFor::Holder(what) => Phase::Waiting(what),
+                WaitsFor::Standby(what) => Phase::Contacting(what.into()),
+                WaitsFor::Holder(what) => Phase::Waiting(what.into()),
             });
         };
         let mut presence = Presence::new(&self.config);

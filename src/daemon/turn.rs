@@ -38,7 +38,7 @@ impl Turn {
 
     /// Shows the current step before the stream begins.
     pub(super) fn contacting(&self, what: &str) {
-        let phase = Phase::Contacting(what.to_owned());
+        let phase = Phase::Contacting(what.into());
         self.board.phase.send_replace(phase);
     }
 

@@ -1,11 +1,11 @@
-//! Adds this deployment's options to the commands in messages, so that they can be pasted. Pure.
+//! Adds this deployment's connection options to commands, so that they can be pasted. Pure.
 
 use std::path::PathBuf;
 
 use super::ids::MemberId;
 use super::member::Member;
 use super::version::Version;
-use crate::text::shell_word;
+use crate::text::{Command, Message, Side, Target, ToMessage, message};
 
 /// The configured way to reach a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,55 +19,34 @@ pub struct Reached {
     pub password_file: Option<PathBuf>,
 }
 
-/// The full form of each command. The default leaves commands unchanged.
+/// Everything that a [`Target`] stands for. A side without endpoints is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Commands {
-    standby: String,
-    primary: String,
-    /// The options that name the stream.
-    stream: String,
-    /// The same, and those that lead to the primary.
-    both: String,
-    add: String,
+pub struct Connections {
+    pub standby: Reached,
+    pub primary: Reached,
+    pub stream: String,
+    /// The learner's peer URLs, separated by commas.
+    pub peer_urls: String,
 }
 
 impl Reached {
-    /// `etcdctl` with its connection options. It logs in as root: our own user may lack the role
-    /// for members, users and, from etcd 3.7 on, alarms.
-    #[must_use]
-    pub fn etcdctl(&self) -> String {
-        let user = self.user.as_ref().map_or("", |_| " --user=root");
-        format!("etcdctl {}{user}", self.options(""))
-    }
-
-    /// The `--primary-*` options for this cluster.
-    #[must_use]
-    pub fn as_primary(&self) -> String {
-        self.options("primary-") + &self.login("primary-")
-    }
-
-    /// The options that name a stream in this standby.
-    #[must_use]
-    pub fn as_standby(&self, stream: &str) -> String {
-        let (options, login) = (self.options("standby-"), self.login("standby-"));
-        format!("{options} --stream={stream}{login}")
-    }
-
     /// The command that adds the learner of a stream.
     #[must_use]
-    pub fn add_learner(&self, stream: &str, urls: &str) -> String {
-        let (etcdctl, urls) = (self.etcdctl(), shell_word(urls));
-        format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={urls}")
+    pub fn add_learner(&self, stream: &str, urls: &str) -> Command {
+        let add = Command::etcdctl(Side::Primary, "member add")
+            .arg(format!("etcd-syncer-{stream}"))
+            .arg("--learner");
+        self.connect(add.option("peer-urls", urls))
     }
 
-    /// The commands, in backticks, that replace a learner by a new one.
+    /// The steps that replace a learner by a new one.
     #[must_use]
-    pub fn add_again(&self, id: MemberId, stream: &str, urls: &str) -> String {
-        let (etcdctl, add) = (self.etcdctl(), self.add_learner(stream, urls));
-        format!("`{etcdctl} member remove {id}`, then `{add}`")
+    pub fn add_again(&self, id: MemberId, stream: &str, urls: &str) -> Message {
+        let remove = self.connect(Command::etcdctl(Side::Primary, "member remove").arg(id));
+        message![remove, ", then ", self.add_learner(stream, urls)]
     }
 
-    /// The commands, in backticks, after which a learner has exactly these URLs.
+    /// The steps after which a learner has exactly these URLs.
     #[must_use]
     pub fn set_urls(
         &self,
@@ -75,12 +54,12 @@ impl Reached {
         id: MemberId,
         stream: &str,
         urls: &str,
-    ) -> String {
+    ) -> Message {
         if !release.is_some_and(updates_learners) {
             return self.add_again(id, stream, urls);
         }
-        let (etcdctl, urls) = (self.etcdctl(), shell_word(urls));
-        format!("`{etcdctl} member update {id} --peer-urls={urls}`")
+        let update = Command::etcdctl(Side::Primary, "member update").arg(id);
+        message![self.connect(update.option("peer-urls", urls))]
     }
 
     /// The steps after which a learner has these URLs beside its own.
@@ -91,94 +70,84 @@ impl Reached {
         learner: &Member,
         stream: &str,
         urls: &str,
-    ) -> String {
+    ) -> Message {
         let all = format!("{},{urls}", learner.peer_urls.join(","));
-        let commands = self.set_urls(release, learner.id, stream, &all);
+        let steps = self.set_urls(release, learner.id, stream, &all);
         if release.is_some_and(updates_learners) {
-            return commands;
+            return steps;
         }
-        format!("{commands}, and start the replica again that the removal ends")
+        message![steps, ", and start the replica again that the removal ends"]
     }
 
-    fn login(&self, side: &str) -> String {
-        let user = self.user.iter().map(|user| ("user", shell_word(user)));
+    /// Points etcdctl at this cluster. It logs in as root: our own user may lack the role for
+    /// members, users and, from etcd 3.7 on, alarms.
+    #[must_use]
+    pub fn connect(&self, etcdctl: Command) -> Command {
+        self.connect_as(Some("root"), etcdctl)
+    }
+
+    /// The same as another user, or without a login.
+    #[must_use]
+    pub fn connect_as(&self, user: Option<&str>, etcdctl: Command) -> Command {
+        let mut options = self.options("");
+        let user = user.filter(|_| self.user.is_some());
+        options.extend(user.map(|user| format!("--user={user}")));
+        etcdctl.connected(options)
+    }
+
+    fn login(&self, side: &str) -> Vec<String> {
+        let user = self.user.iter().map(|user| format!("--{side}user={user}"));
         let file = self.password_file.iter();
-        let file = file.map(|file| ("password-file", shell_word(&file.display().to_string())));
-        let options = user.chain(file);
-        let options = options.map(|(option, value)| format!(" --{side}{option}={value}"));
-        options.collect()
+        let file = file.map(|file| format!("--{side}password-file={}", file.display()));
+        user.chain(file).collect()
     }
 
-    fn options(&self, side: &str) -> String {
-        let endpoints = shell_word(&self.endpoints.join(","));
+    /// Unknown endpoints become a placeholder: the default is whichever etcd runs on this host.
+    fn options(&self, side: &str) -> Vec<String> {
+        let endpoints = match self.endpoints.is_empty() {
+            true => "URL".to_owned(),
+            false => self.endpoints.join(","),
+        };
         let mut options = vec![format!("--{side}endpoints={endpoints}")];
         let files = self.files.iter();
-        options.extend(files.map(|(option, file)| {
-            let file = shell_word(&file.display().to_string());
-            format!("--{side}{option}={file}")
-        }));
+        options.extend(files.map(|(name, file)| format!("--{side}{name}={}", file.display())));
         if self.skips_verify {
             options.push(format!("--{side}insecure-skip-tls-verify"));
         }
-        options.join(" ")
+        options
     }
 }
 
-impl Commands {
-    /// `url` is the learner's peer URL.
+impl Connections {
+    /// The message, with connection options in each of its commands.
     #[must_use]
-    pub fn new(standby: &Reached, primary: &Reached, stream: &str, url: &str) -> Self {
-        let known = |reached: &Reached| match reached.endpoints.is_empty() {
-            true => "etcdctl".to_owned(),
-            false => reached.etcdctl(),
+    pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
+        let message = message.to_message();
+        message.map_commands(|command| self.connect(command))
+    }
+
+    #[must_use]
+    pub fn connect(&self, command: Command) -> Command {
+        let primary = || {
+            let (primary, side) = (&self.primary, "primary-");
+            [primary.options(side), primary.login(side)].concat()
         };
-        let etcdctl = known(primary);
-        let mut both = standby.as_standby(stream);
-        if !primary.endpoints.is_empty() {
-            both = format!("{both} {}", primary.as_primary());
-        }
-        let url = shell_word(url);
-        Self {
-            both,
-            standby: known(standby),
-            add: format!("{etcdctl} member add etcd-syncer-{stream} --learner --peer-urls={url}"),
-            primary: etcdctl,
-            stream: standby.as_standby(stream),
-        }
-    }
-
-    /// Expands every command between backticks.
-    #[must_use]
-    pub fn complete(&self, text: &str) -> String {
-        if *self == Self::default() {
-            return text.to_owned();
-        }
-        let parts = text.split('`').enumerate();
-        let parts = parts.map(|(number, part)| match number % 2 {
-            0 => part.to_owned(),
-            _ => self.command(part),
-        });
-        parts.collect::<Vec<_>>().join("`")
-    }
-
-    fn command(&self, command: &str) -> String {
-        let rest = command.strip_prefix("etcdctl ");
-        match (command, rest) {
-            ("etcd-syncer resync" | "etcd-syncer allow-deletions", _) => {
-                format!("{command} {}", self.stream)
+        let stream = || {
+            let (standby, name) = (&self.standby, format!("--stream={}", self.stream));
+            let (options, login) = (standby.options("standby-"), standby.login("standby-"));
+            [options, vec![name], login].concat()
+        };
+        match command.target() {
+            _ if *self == Self::default() => command,
+            None => command,
+            Some(Target::Cluster(Side::Primary)) => self.primary.connect(command),
+            Some(Target::Cluster(Side::Standby)) => self.standby.connect(command),
+            Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
+            Some(Target::Primary) => command.connected(primary()),
+            Some(Target::StreamAndPrimary) if !self.primary.endpoints.is_empty() => {
+                command.connected([stream(), primary()].concat())
             }
-            (
-                "etcd-syncer promote"
-                | "etcd-syncer switch"
-                | "etcd-syncer switch --abort"
-                | "etcd-syncer check --repair",
-                _,
-            ) => format!("{command} {}", self.both),
-            ("etcdctl member add --learner", _) => self.add.clone(),
-            (_, Some(rest)) if rest.starts_with("--endpoints") => command.to_owned(),
-            (_, Some(rest)) if rest.starts_with("member ") => format!("{} {rest}", self.primary),
-            (_, Some(rest)) => format!("{} {rest}", self.standby),
-            (_, None) => command.to_owned(),
+            Some(Target::Stream | Target::StreamAndPrimary) => command.connected(stream()),
         }
     }
 }
@@ -196,52 +165,73 @@ fn updates_learners(release: Version) -> bool {
 mod tests {
     use super::*;
 
-    fn commands() -> Commands {
-        let standby = Reached {
-            endpoints: vec!["https://a:2379".to_owned(), "https://b:2379".to_owned()],
-            files: vec![("cacert", "/etc/my ca".into())],
-            skips_verify: false,
-            user: Some("us".to_owned()),
-            password_file: Some("/word".into()),
-        };
-        let primary = Reached {
-            endpoints: vec!["http://p:2379".to_owned()],
-            ..Reached::default()
-        };
-        Commands::new(&standby, &primary, "s", "http://us:2390")
+    fn connections() -> Connections {
+        Connections {
+            standby: Reached {
+                endpoints: vec!["https://a:2379".to_owned(), "https://b:2379".to_owned()],
+                files: vec![("cacert", "/etc/my ca".into())],
+                skips_verify: false,
+                user: Some("us".to_owned()),
+                password_file: Some("/word".into()),
+            },
+            primary: Reached {
+                endpoints: vec!["http://p:2379".to_owned()],
+                ..Reached::default()
+            },
+            stream: "s".to_owned(),
+            peer_urls: "http://us:2390".to_owned(),
+        }
     }
 
     #[test]
-    fn commands_can_be_pasted() {
-        let etcdctl =
+    fn each_command_gets_the_options_of_its_target_once() {
+        let stream = "--standby-endpoints=https://a:2379,https://b:2379 \
+                      --standby-cacert='/etc/my ca' --stream=s --standby-user=us \
+                      --standby-password-file=/word";
+        let primary = "etcdctl --endpoints=http://p:2379";
+        let standby =
             "etcdctl --endpoints=https://a:2379,https://b:2379 --cacert='/etc/my ca' --user=root";
-        for (said, typed) in [
+        for (command, typed) in [
             (
-                "run `etcd-syncer resync`, then",
-                "run `etcd-syncer resync --standby-endpoints=https://a:2379,https://b:2379 \
-                 --standby-cacert='/etc/my ca' --stream=s --standby-user=us \
-                 --standby-password-file=/word`, then"
-                    .to_owned(),
+                Command::syncer("resync"),
+                format!("etcd-syncer resync {stream}"),
             ),
             (
-                "`etcdctl alarm disarm`",
-                format!("`{etcdctl} alarm disarm`"),
+                Command::syncer("switch --abort"),
+                format!("etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379"),
             ),
             (
-                "`etcdctl member add --learner`",
-                "`etcdctl --endpoints=http://p:2379 member add etcd-syncer-s --learner \
-                 --peer-urls=http://us:2390`"
-                    .to_owned(),
+                Command::etcdctl(Side::Standby, "alarm disarm"),
+                format!("{standby} alarm disarm"),
             ),
             (
-                "`etcdctl member remove abc`",
-                "`etcdctl --endpoints=http://p:2379 member remove abc`".to_owned(),
+                Command::etcdctl(Side::Primary, "alarm disarm"),
+                format!("{primary} alarm disarm"),
             ),
-            ("etcdctl alarm disarm", "etcdctl alarm disarm".to_owned()),
+            (
+                Command::add_learner(),
+                format!("{primary} member add etcd-syncer-s --learner --peer-urls=http://us:2390"),
+            ),
         ] {
-            let completed = commands().complete(said);
-            assert_eq!(completed, typed);
-            assert_eq!(commands().complete(&completed), typed, "once more");
+            let completed = connections().complete(&command);
+            assert_eq!(*completed, format!("`{typed}`"));
+            assert_eq!(connections().complete(&completed), completed);
         }
+    }
+
+    #[test]
+    fn text_that_looks_like_a_command_stays_text() {
+        let text = "found `etcdctl del --prefix /`";
+        assert_eq!(&*connections().complete(text), text);
+    }
+
+    #[test]
+    fn etcdctl_never_defaults_to_the_local_member() {
+        let connections = Connections {
+            primary: Reached::default(),
+            ..connections()
+        };
+        let command = connections.connect(Command::etcdctl(Side::Primary, "alarm disarm"));
+        assert_eq!(command.to_string(), "etcdctl --endpoints=URL alarm disarm");
     }
 }

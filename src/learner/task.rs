@@ -20,6 +20,7 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::pb::raftpb::Message;
 use crate::exit::{Exit, Halt};
 use crate::peer::{Inbound, Received, Transport};
+use crate::text::{Command, ToMessage, message};
 
 #[derive(Debug)]
 pub struct Learner {
@@ -55,7 +56,7 @@ pub struct Channels {
     /// The last delivered index that the standby holds.
     pub durable: watch::Receiver<RaftIndex>,
     /// Set while the standby accepts no writes.
-    pub trouble: watch::Receiver<Option<String>>,
+    pub trouble: watch::Receiver<Option<crate::text::Message>>,
     /// Up to here the standby lacks nothing that shows in a key.
     pub covered: watch::Receiver<RaftIndex>,
     pub view: watch::Sender<LearnerView>,
@@ -84,10 +85,7 @@ pub(super) struct Installing {
 pub enum LearnerEnd {
     #[error("stopped")]
     Stopped,
-    #[error(
-        "this member was removed from the primary ({0}): add it again with `etcdctl member add \
-         --learner`, then start this process again"
-    )]
+    #[error("{}", self.to_message())]
     Removed(String),
     #[error(transparent)]
     Raft(#[from] LearnerError),
@@ -96,6 +94,20 @@ pub enum LearnerEnd {
     /// Its channels were closed.
     #[error("the rest of the process has stopped")]
     Alone,
+}
+
+impl ToMessage for LearnerEnd {
+    fn to_message(&self) -> crate::text::Message {
+        match self {
+            Self::Removed(why) => message![
+                "this member was removed from the primary ({why}): add it again with ",
+                Command::add_learner(),
+                ", then start this process again"
+            ],
+            Self::Raft(error) => error.to_message(),
+            Self::Stopped | Self::Unknown { .. } | Self::Alone => self.to_string().into(),
+        }
+    }
 }
 
 impl LearnerEnd {

@@ -18,7 +18,7 @@ use super::version::Versions;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::member::Member;
 use crate::exit::with_causes;
-use crate::text::Escape as _;
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,11 +60,7 @@ pub enum JoinError {
     )]
     RunningMember { name: String, url: String },
     /// Added with our URL, but not as a learner, or made a voter later.
-    #[error(
-        "member {us} with URL {url} is a voter: remove it with `etcdctl member remove {us}`, and add \
-         it again with --learner",
-        us = .found.identity.us
-    )]
+    #[error("{}", self.to_message())]
     Voter { url: String, found: Box<Enrollment> },
     #[error("members {one} and {other} both have the URL {url}: remove the wrong one")]
     Ambiguous {
@@ -72,6 +68,20 @@ pub enum JoinError {
         other: MemberId,
         url: String,
     },
+}
+
+impl ToMessage for JoinError {
+    fn to_message(&self) -> Message {
+        let Self::Voter { url, found } = self else {
+            return Message::plain(self);
+        };
+        let us = found.identity.us;
+        message![
+            "member {us} with URL {url} is a voter: remove it with ",
+            Command::etcdctl(Side::Primary, "member remove").arg(us),
+            ", and add it again with --learner"
+        ]
+    }
 }
 
 /// The error of each URL.

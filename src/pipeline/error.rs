@@ -4,12 +4,13 @@ use super::entry;
 use super::plan::TooLarge;
 use super::resolve::{self, ShownKey, UnknownVersion};
 use crate::etcd::ids::{RaftIndex, Revision};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum PipelineError {
-    #[error("decode the log: {0}")]
+    #[error("{}", self.to_message())]
     Decode(#[from] entry::EntryError),
-    #[error("resolve the log: {0}")]
+    #[error("{}", self.to_message())]
     Resolve(#[from] resolve::ResolveError),
     #[error("plan a batch: {0}")]
     Plan(#[from] TooLarge),
@@ -30,9 +31,28 @@ pub enum PipelineError {
         index: RaftIndex,
         revision: Revision,
     },
-    #[error("resolve the log: {0}. The primary could not settle it: {1}")]
+    #[error("{}", self.to_message())]
     Unsettled(resolve::ResolveError, String),
     /// A source of ready-made updates has lost one.
     #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
     Gap { revision: Revision, key: ShownKey },
+}
+
+impl ToMessage for PipelineError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Decode(error) => message!["decode the log: ", error],
+            Self::Resolve(error) => message!["resolve the log: ", error],
+            Self::Unsettled(error, why) => message![
+                "resolve the log: ",
+                error,
+                ". The primary could not settle it: {why}"
+            ],
+            Self::Plan(_)
+            | Self::Version(_)
+            | Self::OutOfScope { .. }
+            | Self::Beyond { .. }
+            | Self::Gap { .. } => Message::plain(self),
+        }
+    }
 }

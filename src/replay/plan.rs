@@ -10,6 +10,7 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::replay::offline::{MemberDir, RecoveryError};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile};
+use crate::text::{Command, message};
 
 #[derive(Debug)]
 pub(super) struct ReplayPlan {
@@ -116,22 +117,25 @@ fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fa
     if !is_other {
         return Ok(());
     }
-    let message = format!(
-        "the primary was restored from a backup, and {} may be of that history. The standby may hold \
-         the only copy of later writes: go without the files, or give those writes up with \
-         `etcd-syncer resync`",
-        database.path.display()
-    );
+    let path = database.path.display();
+    let message = message![
+        "the primary was restored from a backup, and {path} may be of that history. The standby may \
+         hold the only copy of later writes: go without the files, or give those writes up with ",
+        Command::syncer("resync")
+    ];
     Err(Fatal::new(Exit::CannotResume, message))
 }
 
 fn watched(held: &Checkpoint) -> Fatal {
-    let message = format!(
+    let revision = held.revision;
+    let message = message![
         "a watch wrote this standby, so it has no place in the raft log, and no database in these \
-         files is as new as its revision {}. Go without the files; or, if `etcd-syncer dump wal` shows \
-         later writes, run `etcd-syncer resync` and `etcd-syncer replay --data-dir`",
-        held.revision
-    );
+         files is as new as its revision {revision}. Go without the files; or, if `etcd-syncer dump \
+         wal` shows later writes, run ",
+        Command::syncer("resync"),
+        " and ",
+        Command::syncer("replay --data-dir DIR")
+    ];
     Fatal::new(Exit::CannotResume, message)
 }
 
@@ -146,14 +150,13 @@ fn between(held: &Checkpoint) -> Fatal {
 }
 
 fn older(path: &Path, then: &Checkpoint, held: &Checkpoint) -> Fatal {
-    let message = format!(
-        "{}: the database is at revision {}, and the standby holds {} of this primary already: the \
-         primary was restored from a backup, or lost entries; `etcd-syncer resync` lets the standby be \
-         made its copy again",
-        path.display(),
-        then.revision,
-        held.revision
-    );
+    let (path, found, held) = (path.display(), then.revision, held.revision);
+    let message = message![
+        "{path}: the database is at revision {found}, and the standby holds {held} of this primary \
+         already: the primary was restored from a backup, or lost entries; ",
+        Command::syncer("resync"),
+        " lets the standby be made its copy again"
+    ];
     Fatal::new(Exit::CannotResume, message)
 }
 

@@ -13,6 +13,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
+use crate::text::{Command, message};
 
 /// The leases of a stream that goes on, with their TTLs in seconds.
 pub async fn leases_of<S: Standby>(
@@ -40,8 +41,7 @@ pub struct Shortfall {
 /// Works out the shortfall that clients would meet if they moved now.
 pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
     let known = known(standby, stream, Wanted::Everything).await?;
-    let scope = Scope::new(known.checkpoint.scope.clone())
-        .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    let scope = known.checkpoint.checked_scope()?;
     Box::pin(check_count(standby, stream, &known, &scope)).await?;
     let locked_out = known.not_carried;
     if !known.checkpoint.is_aligned() {
@@ -94,9 +94,11 @@ async fn check_count(
     }
     if missing > 0 {
         let missing = counted(missing, "key");
-        let message = format!(
-            "the standby lacks {missing} that a client deleted there: run `etcd-syncer check --repair` first"
-        );
+        let message = message![
+            "the standby lacks {missing} that a client deleted there: run ",
+            Command::syncer("check --repair"),
+            " first"
+        ];
         return Err(Fatal::new(Exit::Failed, message));
     }
     Ok(())

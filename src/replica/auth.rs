@@ -27,7 +27,7 @@ use crate::pipeline::plan::auth::{
     Access, AuthCall, Given, ROOT, Shortfall, Store, Terms, reconcile,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, ToMessage as _};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthView {
@@ -55,7 +55,7 @@ pub struct Reconciler {
     is_outdated: bool,
     backoff: Backoff,
     view: watch::Sender<Option<AuthView>>,
-    trouble: watch::Sender<Option<String>>,
+    trouble: watch::Sender<Option<Message>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -88,7 +88,7 @@ impl Reconciler {
         access: Access,
         given: Given,
         view: watch::Sender<Option<AuthView>>,
-        trouble: watch::Sender<Option<String>>,
+        trouble: watch::Sender<Option<Message>>,
     ) -> Self {
         Self {
             ours: ours.to_owned(),
@@ -313,7 +313,7 @@ impl Reconciler {
         if self.trouble.borrow().is_none() {
             tracing::warn!(error = %failure, "the standby does not take a user, retrying");
         }
-        self.trouble.send_replace(Some(failure.to_string()));
+        self.trouble.send_replace(Some(failure.to_message()));
         // A change whose answer was lost may still be under way through this endpoint. The next
         // request to it is ordered after that change; another endpoint is tried only if there is no
         // answer.

@@ -14,6 +14,7 @@ use crate::ledger::{Ledger, Record};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
+use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CommitError {
@@ -32,6 +33,15 @@ pub enum CommitError {
          process compares a snapshot of the primary with the standby"
     )]
     Unfinished(RaftIndex),
+}
+
+impl ToMessage for CommitError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Standby(error) => error.to_message(),
+            Self::TooLarge(_) | Self::Ledger(_) | Self::Unfinished(_) => Message::plain(self),
+        }
+    }
 }
 
 impl CommitError {

@@ -6,6 +6,7 @@ use crate::etcd::ids::RaftIndex;
 use crate::exit::{Exit, Halt};
 use crate::pipeline;
 use crate::pipeline::resolve::UnknownVersion;
+use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
 pub enum End {
@@ -65,5 +66,19 @@ impl End {
 impl From<WriteError> for End {
     fn from(error: WriteError) -> Self {
         Self::Write(error.into())
+    }
+}
+
+impl ToMessage for End {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Pipeline(error) => error.to_message(),
+            Self::Write(error) => error.to_message(),
+            Self::Stopped
+            | Self::StoppedInFlight
+            | Self::Closed
+            | Self::Version(_)
+            | Self::TooLarge { .. } => Message::plain(self),
+        }
     }
 }

@@ -70,7 +70,7 @@ async fn ask(
     let (about, held) = (member.about().await?, state.position().revision.0);
     if about.cluster != primary || about.revision < held {
         let why = format!("{} has another history", member.endpoint());
-        return Err(Failure::Refused(why));
+        return Err(Failure::Refused(why.into()));
     }
     let puts = write.puts.iter();
     let puts = puts.map(|(key, row)| (KeyRange::single(key), Some(row.meta)));

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::Reading;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
+use crate::text::{Command, Message, ToMessage, message};
 
 /// Up to which revision the latest replicated entries led.
 #[derive(Clone, Debug, Default)]
@@ -83,16 +84,24 @@ enum Word {
 
 /// The standby has diverged from the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the standby differs from the primary: at index {index} member {member} has revision \
-     {theirs}, and the replicated entries made {ours}; run `etcd-syncer resync`, then start \
-     this process again"
-)]
+#[error("{}", self.to_message())]
 pub struct Difference {
     member: MemberId,
     index: RaftIndex,
     theirs: Revision,
     ours: Revision,
+}
+
+impl ToMessage for Difference {
+    fn to_message(&self) -> Message {
+        let (member, index, theirs, ours) = (self.member, self.index, self.theirs, self.ours);
+        message![
+            "the standby differs from the primary: at index {index} member {member} has revision \
+             {theirs}, and the replicated entries made {ours}; run ",
+            Command::syncer("resync"),
+            ", then start this process again"
+        ]
+    }
 }
 
 /// A member had the revision that the replicated entries made.

@@ -30,7 +30,7 @@ pub async fn read_record(
 /// The checkpoint of a stream that goes on. A command that finds a promotion ends with `promoted`.
 pub fn following(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
     Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
-        true => Fatal::new(promoted, why),
-        false => Fatal::new(Exit::ForeignCheckpoint, why),
+        true => Fatal::new(promoted, why.to_string()),
+        false => Fatal::new(Exit::ForeignCheckpoint, why.to_string()),
     })
 }

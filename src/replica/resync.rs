@@ -8,10 +8,11 @@ use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
 use crate::replica::if_unreadable;
 use crate::replica::standby::{Etcd, Failure, Guard, Standby, Transaction, TxnAnswer};
+use crate::text::{Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ResyncError {
-    #[error("ask the standby: {0}")]
+    #[error("{}", self.to_message())]
     Standby(#[from] Failure),
     #[error(
         "the standby has no checkpoint of stream {0:?}: there is nothing to be taken back; name the \
@@ -34,6 +35,15 @@ pub enum ResyncError {
         "stream {0:?} follows ZooKeeper, which has no snapshots: use `etcd-syncer check --repair`"
     )]
     NoSnapshots(String),
+}
+
+impl ToMessage for ResyncError {
+    fn to_message(&self) -> Message {
+        if let Self::Standby(failure) = self {
+            return message!["ask the standby: ", failure];
+        }
+        Message::plain(self)
+    }
 }
 
 /// How often it is tried while a process moves the checkpoint.

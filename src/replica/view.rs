@@ -15,6 +15,7 @@ use super::stray::StrayView;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
+use crate::text::Message;
 
 /// The channels on which a replica publishes its status; clones share them.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +42,7 @@ pub struct Shown {
     /// The process is about to end, and has the only copy of its backlog.
     pub is_ending: watch::Sender<bool>,
     /// Why the standby does not take a write, if it does not.
-    pub trouble: watch::Sender<Option<String>>,
+    pub trouble: watch::Sender<Option<Message>>,
     /// Users and roles, as soon as the primary has any.
     pub auth: watch::Sender<Option<AuthView>>,
     pub strays: watch::Sender<StrayView>,

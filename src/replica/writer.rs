@@ -29,7 +29,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint};
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::reserved;
-use crate::text::Escape as _;
+use crate::text::{Escape as _, Message, ToMessage};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
@@ -64,6 +64,18 @@ impl WriteError {
             Self::Emptied { .. } => Exit::Emptied,
             Self::TakenOver { .. } => Exit::TakenOver,
             Self::Refused(_) => Exit::StandbyRefuses,
+        }
+    }
+}
+
+impl ToMessage for WriteError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Refused(failure) => failure.to_message(),
+            Self::Fenced { .. }
+            | Self::Promoted
+            | Self::Emptied { .. }
+            | Self::TakenOver { .. } => Message::plain(self),
         }
     }
 }
@@ -103,7 +115,7 @@ pub struct StreamWriter<S> {
     key: Bytes,
     guard: Guard,
     backoff: Backoff,
-    trouble: watch::Sender<Option<String>>,
+    trouble: watch::Sender<Option<Message>>,
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
@@ -118,7 +130,7 @@ impl<S: Standby> StreamWriter<S> {
         standby: S,
         key: Bytes,
         guard: Guard,
-        trouble: watch::Sender<Option<String>>,
+        trouble: watch::Sender<Option<Message>>,
     ) -> Self {
         let backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         Self {
@@ -362,7 +374,7 @@ impl<S: Standby> StreamWriter<S> {
             Guard::NothingThere => WriteError::Refused(Failure::Refused(
                 "keys appeared in it since it was found empty; a standby must be empty at first \
                  contact"
-                    .to_owned(),
+                    .into(),
             )),
         }
     }
@@ -404,7 +416,7 @@ impl<S: Standby> StreamWriter<S> {
         if !known {
             tracing::warn!(error = %failure, "the standby does not take the batch, retrying");
         }
-        self.trouble.send_replace(Some(failure.to_string()));
+        self.trouble.send_replace(Some(failure.to_message()));
         if failure.suggests_another_endpoint() {
             self.standby.try_another_endpoint();
         }

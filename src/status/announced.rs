@@ -54,7 +54,7 @@ impl Announced {
             return None;
         }
         *self = Self::default();
-        Some(News::NotInSync(why.clone()))
+        Some(News::NotInSync(why.to_string()))
     }
 }
 
@@ -79,10 +79,7 @@ mod tests {
             board
                 .learner
                 .send_modify(|view| view.last_heard = Some(now));
-            board
-                .replica
-                .trouble
-                .send_replace(trouble.map(str::to_owned));
+            board.replica.trouble.send_replace(trouble.map(Into::into));
             announced.news(now, &Page::of(&board, now))
         };
         assert_eq!(look(0, Some("full")), None, "it never was");

@@ -10,7 +10,7 @@ use super::keys::KeysPage;
 use super::pace::{Pace, Sample};
 use super::promotion::PromotionPage;
 use super::source::{RAFT, SourceView};
-use crate::etcd::commands::Commands;
+use crate::etcd::commands::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::Halt;
 use crate::learner;
@@ -18,19 +18,20 @@ use crate::peer::Transport;
 use crate::peer::stats::Channel;
 use crate::replica::standby::PeerPort;
 use crate::replica::{self, Proof};
+use crate::text::Message;
 use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Another replica has the lock; which one.
-    Waiting(String),
+    Waiting(Message),
     /// Looking for itself in the primary's membership; with the reason for waiting.
-    Joining(String),
+    Joining(Message),
     /// Loading the standby's state; with the reason for waiting.
-    Contacting(String),
+    Contacting(Message),
     Streaming,
     /// Installing a snapshot, or waiting for one; with the reason for waiting.
-    Installing(Option<String>),
+    Installing(Option<Message>),
     Halted(Halt),
     /// A promotion has ended replication, and the standby is not open for clients yet.
     Promoting,
@@ -54,8 +55,8 @@ pub struct Board {
     pub scope: String,
     /// The peer URL of this process.
     pub url: String,
-    /// The full form of the commands that its messages name.
-    pub commands: Commands,
+    /// The options for the commands that its messages suggest.
+    pub connections: Connections,
     /// The TLS configuration of its links.
     pub protected: Vec<Tls>,
     /// Set if the standby gets ordered writes.
@@ -66,7 +67,7 @@ pub struct Board {
     pub started: Instant,
     pub phase: watch::Sender<Phase>,
     /// Why this replica could not take over from the one that writes, if the primary says so.
-    pub barred: watch::Sender<Option<String>>,
+    pub barred: watch::Sender<Option<Message>>,
     /// Who takes part, as soon as it is known.
     pub joined: watch::Sender<Option<Joined>>,
     /// The standby, once it was asked.
@@ -95,13 +96,13 @@ impl Board {
             stream: stream.to_owned(),
             scope,
             url: String::new(),
-            commands: Commands::default(),
+            connections: Connections::default(),
             protected,
             peer_port: None,
             events: Events::default(),
             check_every: None,
             started: Instant::now(),
-            phase: watch::Sender::new(Phase::Joining("starting".to_owned())),
+            phase: watch::Sender::new(Phase::Joining("starting".into())),
             barred: watch::Sender::new(None),
             joined: watch::Sender::new(None),
             standby: watch::Sender::new(None),

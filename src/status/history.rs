@@ -140,7 +140,7 @@ mod tests {
             history.note(at(second), &Page::of(&board, at(second)));
         };
         (0..=20).for_each(|second| note(second, Phase::Streaming));
-        note(25, Phase::Waiting("x".to_owned()));
+        note(25, Phase::Waiting("x".into()));
         note(51, Phase::Streaming);
         let page = history.page(at(52), 1_000.0);
         assert_eq!(page.until, 998.0);

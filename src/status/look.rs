@@ -3,6 +3,8 @@
 
 use std::time::{Instant, SystemTime};
 
+use itertools::Itertools as _;
+
 use super::board::{Board, Phase};
 use super::certificates::CertificatesPage;
 use super::leases::LeasesPage;
@@ -14,13 +16,14 @@ use super::page::{
 use super::snapshot::SnapshotPage;
 use super::source::SourcePage;
 use super::users::UsersPage;
-use crate::etcd::commands::Commands;
+use crate::etcd::commands::Connections;
 use crate::etcd::ids::RaftIndex;
 use crate::learner::LearnerView;
 use crate::peer::stats::Channel;
 use crate::peer::{Stats, Transport};
 use crate::replica::standby::PeerPort;
 use crate::replica::{BatchView, Checked, Proof, ReplicaView};
+use crate::text::Message;
 
 impl ProofPage {
     fn of(proof: &Proof, now: Instant) -> Option<Self> {
@@ -123,6 +126,7 @@ impl Page {
             standby_trouble: board.replica.trouble.borrow().clone(),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
             standby_users: board.replica.auth.borrow().clone().map(UsersPage::from),
+            commands: Vec::new(),
             events: board.events.shown(now),
         };
         page.conclude(board, proof.as_ref(), &learner, now);
@@ -148,7 +152,7 @@ impl Page {
             self.add_neighbours(counted);
         }
         self.leases = LeasesPage::of(self);
-        self.complete(&board.commands);
+        self.complete(&board.connections);
     }
 
     fn judge_learner(
@@ -169,17 +173,23 @@ impl Page {
         self.weigh(&board.pace(), is_told.then_some(missing), age_now(since));
     }
 
-    /// Lets the commands in it be pasted.
-    fn complete(&mut self, commands: &Commands) {
-        let said = [
-            &mut self.not_ready,
-            &mut self.not_in_sync,
-            &mut self.standby_trouble,
+    /// Adds connection options to the commands in all messages, and lists those commands.
+    fn complete(&mut self, connections: &Connections) {
+        let messages = [
+            self.halted.as_mut().map(|halted| &mut halted.reason),
+            self.waiting_for.as_mut(),
+            self.not_ready.as_mut(),
+            self.not_in_sync.as_mut(),
+            self.standby_trouble.as_mut(),
+            self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
+            self.loss.unknown.as_mut(),
         ];
-        let lag = self.lag.iter_mut().map(|lag| &mut lag.unknown);
-        for text in said.into_iter().chain(lag).flatten() {
-            *text = commands.complete(text);
+        let mut commands = Vec::new();
+        for message in messages.into_iter().flatten() {
+            *message = connections.complete(message);
+            commands.extend(message.commands().map(ToString::to_string));
         }
+        self.commands = commands.into_iter().unique().collect();
     }
 }
 
@@ -206,7 +216,7 @@ pub(super) fn since_1970(time: SystemTime) -> f64 {
 }
 
 /// The phase's name, why it waits, and why it halted.
-fn parts(phase: Phase) -> (&'static str, Option<String>, Option<HaltedPage>) {
+fn parts(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
     match phase {
         Phase::Waiting(what) => ("waiting", Some(what), None),
         Phase::Joining(what) => ("joining", Some(what), None),

@@ -15,6 +15,7 @@ use super::source::SourcePage;
 use super::users::UsersPage;
 use crate::pipeline::Tally;
 use crate::replica::standby::OrderedStatus;
+use crate::text::Message;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
@@ -31,15 +32,15 @@ pub struct Page {
     /// `promoting` or `promoted`.
     pub phase: String,
     /// The reason for the delay while waiting, joining or contacting.
-    pub waiting_for: Option<String>,
+    pub waiting_for: Option<Message>,
     pub halted: Option<HaltedPage>,
     /// Set in the phases `promoting` and `promoted`.
     #[serde(default)]
     pub promotion: Option<PromotionPage>,
     /// Why this process cannot do its job; none if it can.
-    pub not_ready: Option<String>,
+    pub not_ready: Option<Message>,
     /// Why it is not proven that the standby follows the primary; none if it is.
-    pub not_in_sync: Option<String>,
+    pub not_in_sync: Option<Message>,
     /// The last comparison of revisions that held, if the primary's client URLs are known.
     pub proof: Option<ProofPage>,
     /// The links that are protected by TLS.
@@ -100,12 +101,15 @@ pub struct Page {
     pub snapshot: Option<SnapshotPage>,
     pub transport: TransportPage,
     /// Why the standby does not take a batch, if it does not.
-    pub standby_trouble: Option<String>,
+    pub standby_trouble: Option<Message>,
     /// None without `--standby-peer-urls`.
     #[serde(default)]
     pub ordered_writes: Option<OrderedStatus>,
     /// Users and roles of the standby, once the primary has any.
     pub standby_users: Option<UsersPage>,
+    /// The commands that the messages above suggest, ready to be pasted.
+    #[serde(default)]
+    pub commands: Vec<String>,
     /// Recent events, the latest first.
     #[serde(default)]
     pub events: Vec<EventPage>,
@@ -120,7 +124,7 @@ pub struct LagPage {
     /// Why that cannot be told now; none if it can. Until then there is at least one entry, and the
     /// seconds count from when the primary was heard last.
     #[serde(default)]
-    pub unknown: Option<String>,
+    pub unknown: Option<Message>,
 }
 
 /// When a member of the primary last had the revision that the entries in the standby made.
@@ -143,7 +147,7 @@ pub struct LossPage {
     /// They were written within the last so many seconds.
     pub seconds: Option<f64>,
     /// Why it cannot be told, or why it is everything.
-    pub unknown: Option<String>,
+    pub unknown: Option<Message>,
 }
 
 /// How long the log of the primary's leader would wait for a process that stops now. A process that
@@ -172,7 +176,7 @@ pub struct CheckPage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HaltedPage {
     /// The error, its place, and the remedy.
-    pub reason: String,
+    pub reason: Message,
     pub exit_code: u8,
 }
 

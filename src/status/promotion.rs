@@ -137,10 +137,10 @@ impl Page {
             }
         };
         self.not_ready = None;
-        self.not_in_sync = Some(why.to_owned());
-        self.lag = Some(self.lag_of(0, None, Some(why.to_owned())));
+        self.not_in_sync = Some(why.into());
+        self.lag = Some(self.lag_of(0, None, Some(why.into())));
         self.loss = LossPage {
-            unknown: Some(why.to_owned()),
+            unknown: Some(why.into()),
             ..LossPage::default()
         };
         (self.check_every_seconds, self.ordered_writes) = (None, None);

@@ -3,6 +3,7 @@
 use super::pace::Pace;
 use super::page::{HeadroomPage, LossPage, Page};
 use crate::peer::flags::Flags;
+use crate::text::{Command, Message, message};
 
 impl Page {
     /// Works out both. `missing`: entries that the standby lacks, if that is known; `seconds`: for
@@ -10,7 +11,7 @@ impl Page {
     pub(super) fn weigh(&mut self, pace: &Pace, missing: Option<u64>, seconds: Option<f64>) {
         self.loss = match self.why_loss_unknown() {
             Some(why) => LossPage {
-                unknown: Some(why.to_owned()),
+                unknown: Some(why),
                 ..LossPage::default()
             },
             None => LossPage {
@@ -41,32 +42,27 @@ impl Page {
         });
     }
 
-    fn why_loss_unknown(&self) -> Option<&'static str> {
-        match self.phase.as_str() {
+    fn why_loss_unknown(&self) -> Option<Message> {
+        let snapshot = self.snapshot.as_ref();
+        Some(match self.phase.as_str() {
             // After `resync` it is whole until then.
-            "installing" if self.waiting_for.is_some() => Some(
-                "unknown until the snapshot is there: `etcd-syncer promote --dry-run --force` says \
-                 whether the standby can be promoted now",
-            ),
-            "installing"
-                if self
-                    .snapshot
-                    .as_ref()
-                    .is_some_and(super::SnapshotPage::is_replayed) =>
-            {
-                Some(
-                    "the writes since its snapshot: the standby can be promoted, and gets the rest of the \
-                 snapshot first",
-                )
-            }
-            "installing" => Some(
-                "everything: the standby is between two states of the primary, and cannot be promoted \
-                 until the snapshot is installed",
-            ),
-            "waiting" => Some("unknown here: ask the replica that writes"),
-            "streaming" | "halted" if self.raft.durable > 0 => None,
-            _ => Some("unknown until the stream goes on"),
-        }
+            "installing" if self.waiting_for.is_some() => message![
+                "unknown until the snapshot is there: ",
+                Command::syncer("promote --dry-run --force"),
+                " says whether the standby can be promoted now"
+            ],
+            "installing" if snapshot.is_some_and(super::SnapshotPage::is_replayed) => message![
+                "the writes since its snapshot: the standby can be promoted, and gets the rest of \
+                 the snapshot first"
+            ],
+            "installing" => message![
+                "everything: the standby is between two states of the primary, and cannot be \
+                 promoted until the snapshot is installed"
+            ],
+            "waiting" => "unknown here: ask the replica that writes".into(),
+            "streaming" | "halted" if self.raft.durable > 0 => return None,
+            _ => "unknown until the stream goes on".into(),
+        })
     }
 }
 

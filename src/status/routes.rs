@@ -124,7 +124,7 @@ async fn status(State(shown): State<Arc<Shown>>) -> Json<Page> {
 async fn ready(State(shown): State<Arc<Shown>>) -> Response {
     match shown.page().not_ready {
         None => "ok\n".into_response(),
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
 

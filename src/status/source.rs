@@ -9,6 +9,7 @@ use super::page::{LossPage, Page};
 use super::sync::LAG_MAX;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
+use crate::text::{Message, message};
 
 pub(super) const RAFT: &str = "raft";
 /// A source that is silent for longer is not in sync.
@@ -26,7 +27,7 @@ pub struct SourceView {
     /// Why the source cannot follow now. Makes the process unready and the lag unknown.
     pub error: Option<String>,
     /// Why the standby is not in sync although the source follows.
-    pub not_in_sync: Option<String>,
+    pub not_in_sync: Option<Message>,
     /// The evidence that follows "in sync: yes".
     pub evidence: String,
     /// The primary has the alarms of a switch-over.
@@ -101,7 +102,7 @@ impl Page {
         let is_late = behind.is_some_and(|seconds| seconds > LAG_MAX.as_secs_f64());
         let late = is_late.then(|| {
             let missing = counted(view.missing, "update");
-            format!("the standby lacks {missing} of the primary: wait until it has caught up")
+            message!["the standby lacks {missing} of the primary: wait until it has caught up"]
         });
         let reasons = [
             self.not_ready.clone(),
@@ -119,21 +120,21 @@ impl Page {
                 ..LossPage::default()
             },
             _ => LossPage {
-                unknown: Some("unknown until the stream goes on".to_owned()),
+                unknown: Some("unknown until the stream goes on".into()),
                 ..LossPage::default()
             },
         };
         self.lag = Some(lag);
     }
 
-    fn why_not_following(&self, view: &SourceView) -> Option<String> {
+    fn why_not_following(&self, view: &SourceView) -> Option<Message> {
         let silent = match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= IN_SYNC_WITHIN.as_secs_f64() => None,
-            Some(seconds) => Some(format!("the primary was not heard for {seconds:.0} s")),
-            None => Some("the primary was not heard yet".to_owned()),
+            Some(seconds) => Some(message!["the primary was not heard for {seconds:.0} s"]),
+            None => Some("the primary was not heard yet".into()),
         };
         self.why_not_streaming()
-            .or_else(|| view.error.clone())
+            .or_else(|| view.error.as_deref().map(Message::from))
             .or(silent)
     }
 }

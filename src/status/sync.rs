@@ -7,6 +7,7 @@ use super::page::{LagPage, Page};
 use super::snapshot::SnapshotPage;
 use crate::etcd::plural::counted;
 use crate::replica::{Proof, StrayView};
+use crate::text::{Command, Message, Side, message};
 
 /// A leader that was not heard for so long is lost: it sends a heartbeat every 100 ms by default.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
@@ -55,7 +56,7 @@ impl Page {
         &self,
         missing: u64,
         behind: Option<f64>,
-        unknown: Option<String>,
+        unknown: Option<Message>,
     ) -> LagPage {
         match unknown {
             None => LagPage {
@@ -80,38 +81,39 @@ impl Page {
     }
 
     /// Why this process cannot do its job.
-    fn why_not_ready(&self) -> Option<String> {
+    fn why_not_ready(&self) -> Option<Message> {
         if let Some(why) = self.why_stopped() {
             return Some(why);
         }
         if let Some(snapshot) = self.needed_snapshot()
             && let Some(why) = &snapshot.error
         {
-            return Some(format!("a snapshot of the primary is needed: {why}"));
+            return Some(message!["a snapshot of the primary is needed: {why}"]);
         }
         // Meanwhile the standby is between two states.
         let installing = || self.why_no_lag().filter(|_| self.phase == "installing");
         self.why_not_heard().or_else(installing)
     }
 
-    pub(super) fn why_stopped(&self) -> Option<String> {
+    pub(super) fn why_stopped(&self) -> Option<Message> {
         if let Some(halted) = &self.halted {
-            return Some(format!("halted: {}", halted.reason));
+            return Some(message!["halted: ", halted.reason]);
         }
         if let Some(what) = &self.waiting_for {
-            return Some(format!("{}: {what}", self.phase));
+            return Some(message![self.phase, ": ", what]);
         }
         self.standby_trouble.clone()
     }
 
-    fn why_not_heard(&self) -> Option<String> {
+    fn why_not_heard(&self) -> Option<Message> {
         match self.raft.last_heard_seconds {
             Some(seconds) if seconds <= LEADER_LOST_AFTER.as_secs_f64() => None,
-            Some(seconds) => Some(format!(
+            Some(seconds) => Some(message![
                 "no leader of the primary was heard for {seconds:.0} s: if the primary is lost, make \
-                 the standby the cluster that clients use, with `etcd-syncer promote`"
-            )),
-            None => Some("no leader of the primary was heard yet".to_owned()),
+                 the standby the cluster that clients use, with ",
+                Command::syncer("promote")
+            ]),
+            None => Some("no leader of the primary was heard yet".into()),
         }
     }
 
@@ -121,7 +123,7 @@ impl Page {
         proof: Option<&Proof>,
         missing: u64,
         [behind, followed]: [Option<f64>; 2],
-    ) -> Option<String> {
+    ) -> Option<Message> {
         let why = self.why_a_voter().or_else(|| self.not_ready.clone());
         why.or_else(|| self.why_no_lag())
             .or_else(|| self.why_not_whole())
@@ -135,32 +137,36 @@ impl Page {
     }
 
     /// As a voter we may have acknowledged entries that the standby never gets.
-    fn why_a_voter(&self) -> Option<String> {
+    fn why_a_voter(&self) -> Option<Message> {
         let us = self.member_id.as_deref().unwrap_or("ID");
         self.is_voter.then(|| {
-            format!(
+            message![
                 "the primary counts this learner as a voter, which it must not be: it has itself \
-                 removed if --primary-user may do that. If not, run `etcdctl member remove {us}`. Then \
-                 run `etcdctl member add --learner`, and start this process again"
-            )
+                 removed if --primary-user may do that. If not, run ",
+                Command::etcdctl(Side::Primary, "member remove").arg(us),
+                ". Then run ",
+                Command::add_learner(),
+                ", and start this process again"
+            ]
         })
     }
 
-    pub(super) fn why_not_whole(&self) -> Option<String> {
+    pub(super) fn why_not_whole(&self) -> Option<Message> {
         if let Some(why) = why_stray(&self.stray_writes) {
             return Some(why);
         }
         let left = self.check.as_ref().map(|check| check.left);
         left.filter(|left| *left > 0).map(|left| {
-            format!(
-                "somebody else changed {} of the standby, not mended yet: the primary's values come \
-                 from --primary-endpoints", counted(left, "key")
-            )
+            let keys = counted(left, "key");
+            message![
+                "somebody else changed {keys} of the standby, not mended yet: the primary's values \
+                 come from --primary-endpoints"
+            ]
         })
     }
 
     /// Why it cannot be told how far the standby is behind.
-    fn why_no_lag(&self) -> Option<String> {
+    fn why_no_lag(&self) -> Option<Message> {
         if let Some(snapshot) = self.needed_snapshot() {
             let SnapshotPage {
                 stage,
@@ -169,11 +175,11 @@ impl Page {
                 keys_compared,
                 ..
             } = snapshot;
-            return Some(format!(
+            let keys = counted(keys, "key");
+            return Some(message![
                 "the standby needs a snapshot of the primary ({stage}, \
-                 {received_bytes} bytes, {keys_compared} of {})",
-                counted(keys, "key")
-            ));
+                 {received_bytes} bytes, {keys_compared} of {keys})"
+            ]);
         }
         let nothing =
             || (self.raft.durable == 0).then(|| "the primary has sent nothing yet".into());
@@ -182,18 +188,20 @@ impl Page {
             .or_else(nothing)
     }
 
-    pub(super) fn why_not_streaming(&self) -> Option<String> {
+    pub(super) fn why_not_streaming(&self) -> Option<Message> {
         if self.phase != "streaming" {
-            let what = self.waiting_for.as_deref();
-            let what = what.unwrap_or("nothing is replicated meanwhile");
-            return Some(format!("{}: {what}", self.phase));
+            let what = self.waiting_for.clone();
+            let what = what.unwrap_or_else(|| "nothing is replicated meanwhile".into());
+            return Some(message![self.phase, ": ", what]);
         }
         if self.is_frozen {
-            return Some(
-                "the primary is frozen for a switch-over and takes no writes. If nobody is at it, \
-                 `etcd-syncer switch` finishes it, and `etcd-syncer switch --abort` takes it back"
-                    .to_owned(),
-            );
+            return Some(message![
+                "the primary is frozen for a switch-over and takes no writes. If nobody is at it, ",
+                Command::syncer("switch"),
+                " finishes it, and ",
+                Command::syncer("switch --abort"),
+                " takes it back"
+            ]);
         }
         None
     }
@@ -203,9 +211,9 @@ impl Page {
         snapshot.filter(|snapshot| self.raft.covered < snapshot.index)
     }
 
-    fn why_not_proven(&self, proof: &Proof) -> Option<String> {
+    fn why_not_proven(&self, proof: &Proof) -> Option<Message> {
         if let Some(doubt) = proof.doubt() {
-            return Some(doubt);
+            return Some(doubt.into());
         }
         let last = self.proof.as_ref().map(|last| last.seconds_ago);
         if last.is_some_and(|seconds| seconds <= PROVEN_FOR.as_secs_f64()) {
@@ -213,25 +221,28 @@ impl Page {
         }
         let durable = self.raft.durable;
         Some(match proof.committed {
-            None if !proof.has_asked => "the primary's revision is not compared yet".to_owned(),
-            None => "no member of the primary answers at --primary-endpoints, so its revision \
-                     cannot be compared: if the primary is lost, see `etcd-syncer promote`; if not, check \
-                     these URLs, and --primary-user if it has auth enabled"
-                .to_owned(),
-            Some(committed) if committed.0 < durable => format!(
+            None if !proof.has_asked => "the primary's revision is not compared yet".into(),
+            None => message![
+                "no member of the primary answers at --primary-endpoints, so its revision cannot be \
+                 compared: if the primary is lost, see ",
+                Command::syncer("promote"),
+                "; if not, check these URLs, and --primary-user if it has auth enabled"
+            ],
+            Some(committed) if committed.0 < durable => message![
                 "the members at --primary-endpoints have no entry after {committed}, and the standby \
-                 holds {durable}: if the primary was restored from a backup, run `etcd-syncer resync` \
-                 and start this process again"
-            ),
-            Some(committed) => format!(
+                 holds {durable}: if the primary was restored from a backup, run ",
+                Command::syncer("resync"),
+                " and start this process again"
+            ],
+            Some(committed) => message![
                 "the standby holds index {durable} and the primary {committed}: its revision can be \
                  compared when the standby has caught up"
-            ),
+            ],
         })
     }
 }
 
-fn why_stray(strays: &StrayView) -> Option<String> {
+fn why_stray(strays: &StrayView) -> Option<Message> {
     let keys = counted(strays.unrepaired_keys, "key");
     let what = match &strays.save_error {
         Some(error) => format!(
@@ -245,14 +256,14 @@ fn why_stray(strays: &StrayView) -> Option<String> {
         None if strays.is_comparing => "comparing all keys to find them".to_owned(),
         None => return None,
     };
-    Some(format!("stray writes in the standby: {what}"))
+    Some(message!["stray writes in the standby: {what}"])
 }
 
 /// Why the leader's word does not say that the standby follows.
-fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<String> {
+fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
     let told_after = TOLD_AFTER.as_secs_f64();
     if followed < told_after {
-        return Some("the leader has not said yet how far the primary is".to_owned());
+        return Some("the leader has not said yet how far the primary is".into());
     }
     let behind = behind.filter(|_| missing > 0)?;
     // Entries that were missing from the start are older than we know.
@@ -260,9 +271,9 @@ fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Stri
     is_late.then(|| lacks(missing))
 }
 
-fn lacks(missing: u64) -> String {
+fn lacks(missing: u64) -> Message {
     let missing = counted(missing, "entry");
-    format!("the standby lacks {missing} of the primary: wait until it has caught up")
+    message!["the standby lacks {missing} of the primary: wait until it has caught up"]
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use super::page::Page;
 use super::source::{SourcePage, SourceRow, SourceView};
 use crate::etcd::plural::counted;
 use crate::replica::standby::shared::Counts;
+use crate::text::{Escape as _, message};
 use crate::zookeeper::ZooKeeperView;
 use crate::zookeeper::client::Watches;
 
@@ -113,7 +114,11 @@ impl Page {
                 true => "take them with `etcd-syncer check --repair --take`",
                 false => "delete them, so that this stream puts its own",
             };
-            self.not_in_sync.get_or_insert(format!("stream {stream:?} has no process, and its keys stand in the place of this stream's: start it, or {remedy}"));
+            let stream = stream.in_quotes();
+            self.not_in_sync.get_or_insert(message![
+                "stream {stream} has no process, and its keys stand in the place of this stream's: \
+                 start it, or {remedy}"
+            ]);
         }
         for (name, keys, place) in [
             ("foreign", foreign, "beside"),

@@ -1,6 +1,6 @@
 //! `--abort`: takes a switch-over or a promotion back, until clients can use the standby. IO.
 
-use super::clusters::Clusters;
+use super::clusters::{Clusters, disarm};
 use super::steps::{Done, Steps};
 use super::thaw::begin_thaw;
 use crate::etcd::ids::{ClusterId, MemberId};
@@ -9,6 +9,7 @@ use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze;
 use crate::replica::Promoting;
 use crate::replica::standby::{Etcd, Guard};
+use crate::text::{ToMessage as _, message};
 
 /// Takes a switch-over or a promotion back, as long as the standby is not open for clients.
 ///
@@ -110,7 +111,7 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     let (ours, others): (Vec<_>, Vec<_>) = members.partition(is_ours);
     primary.thaw(&ours).await?;
     if !others.is_empty() {
-        return Err(clusters.frozen_for_another());
+        return Err(Clusters::frozen_for_another());
     }
     steps.done(if ours.is_empty() {
         "the primary was not frozen".to_owned()
@@ -124,13 +125,13 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
 fn without_standby(clusters: &Clusters, error: &Fatal) -> Fatal {
     let message = match &clusters.primary {
         // Another command is at work on this promotion, and may open the standby.
-        Some(_) if error.exit == Exit::Fenced => error.to_string(),
-        Some(_) => format!(
-            "{error}. If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, \
-             {}",
-            clusters.disarm()
-        ),
-        None => error.to_string(),
+        Some(_) if error.exit == Exit::Fenced => error.to_message(),
+        Some(_) => message![
+            error,
+            ". If the primary is frozen, and ONLY IF THE STANDBY WAS NEVER OPEN for clients, ",
+            disarm()
+        ],
+        None => error.to_message(),
     };
     Fatal::new(error.exit, message)
 }

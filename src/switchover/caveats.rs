@@ -7,7 +7,7 @@ use super::clusters::Clusters;
 use super::known::Assessment;
 use super::strays;
 use crate::client::Failure;
-use crate::exit::{Exit, Fatal};
+use crate::exit::Fatal;
 use crate::pipeline::scope::Scope;
 use crate::replica::promoted_user;
 use crate::replica::standby::shared::{Copies, Sample};
@@ -30,8 +30,7 @@ pub async fn caveats(
     known: &Assessment,
     is_planned: bool,
 ) -> Result<Vec<Caveat>, Fatal> {
-    let scope = Scope::new(known.checkpoint.scope.clone())
-        .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    let scope = known.checkpoint.checked_scope()?;
     if known.promotion.is_some() {
         return Ok(Vec::new());
     }

@@ -4,6 +4,7 @@ use super::stream;
 use super::survey::sort_endpoints;
 use crate::client::{Cluster, Role};
 use crate::config::{Client, Hook};
+use crate::etcd::commands::Connections;
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Promotion, StreamRecord};
@@ -12,6 +13,7 @@ use crate::pipeline::resolve::Rules;
 use crate::pipeline::scope::Mode;
 use crate::replica::standby::{Etcd, Failure, Guard};
 use crate::replica::{self, Claimable, Shown, if_unreadable, promoted_user};
+use crate::text::{Command, Message, Side, message};
 use futures_util::future;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -135,7 +137,7 @@ impl Clusters {
         let taking = timeout(TAKEN_WITHIN, Box::pin(found.take(shown.clone(), &stop)));
         let why = || shown.trouble.borrow().clone().unwrap_or_default();
         let replica = taking.await.map_err(|_| {
-            let message = format!("nothing was written within {TAKEN_WITHIN:?}: {}", why());
+            let message = message!["nothing was written within {TAKEN_WITHIN:?}: ", why()];
             Fatal::new(Exit::StandbyRefuses, message)
         })?;
         replica?.ok_or_else(stopped)
@@ -162,34 +164,25 @@ impl Clusters {
         let is_ours = |member: &MemberId| freeze::is_for(*member, standby, &self.stream);
         match members.iter().all(is_ours) {
             true => Ok(members),
-            false => Err(self.frozen_for_another()),
+            false => Err(Self::frozen_for_another()),
         }
     }
 
     /// Its clients must not write to two clusters.
-    pub(super) fn frozen_for_another(&self) -> Fatal {
-        let message = format!(
+    pub(super) fn frozen_for_another() -> Fatal {
+        let message = message![
             "the primary is frozen for another standby, which clients may use by now: go on with that \
-             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, {}",
-            self.disarm()
-        );
+             one's --standby-endpoints and --stream. ONLY IF NO STANDBY WAS EVER OPEN for clients, ",
+            disarm()
+        ];
         Fatal::new(Exit::Failed, message)
     }
 
-    /// Tells the operator how to unfreeze the primary without asking any standby.
-    pub(super) fn disarm(&self) -> String {
-        let primary = self.primary.as_ref();
-        let etcdctl = primary.map_or("etcdctl".to_owned(), |primary| primary.reached.etcdctl());
-        format!("`{etcdctl} alarm disarm` lets the primary take writes again")
-    }
-
-    /// The command, in backticks, that installs the snapshot which a syncer has left.
+    /// The options for the commands that messages suggest.
     #[must_use]
-    pub fn replay_unfinished(&self, primary: ClusterId) -> String {
-        let standby = self.standby.reached.as_standby(&self.stream);
-        format!(
-            "`etcd-syncer replay --snapshot unfinished.db --primary-cluster-id {primary} {standby}`"
-        )
+    pub fn connections(&self) -> Connections {
+        self.standby
+            .connections(self.primary.as_ref(), &self.stream)
     }
 
     pub(super) async fn record(
@@ -221,4 +214,16 @@ impl Clusters {
         let record = self.record(standby).await?;
         Ok(record.and_then(|(record, guard)| Some((record.promotion()?, guard))))
     }
+}
+
+/// Tells the operator how to unfreeze the primary without asking any standby.
+pub(super) fn disarm() -> Message {
+    let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
+    message![disarm, " lets the primary take writes again"]
+}
+
+/// Installs the snapshot that an interrupted instance has left.
+#[must_use]
+pub fn replay_unfinished(primary: ClusterId) -> Command {
+    Command::syncer("replay --snapshot unfinished.db --primary-cluster-id").arg(primary)
 }

@@ -79,7 +79,7 @@ pub(super) async fn fetch(
         };
         match Box::pin(fetch_from(&member, file, ours)).await {
             Ok(origin) => return Ok(origin),
-            Err(fatal) => causes.push(fatal.message),
+            Err(fatal) => causes.push(fatal.to_string()),
         }
     }
     let mut message = causes.join("; ");

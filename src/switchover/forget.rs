@@ -12,6 +12,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::User;
 use crate::replica::standby::{Auth as _, Etcd, Guard};
 use crate::replica::{Promoting, is_replaceable, promoted_user};
+use crate::text::{Command, Escape as _, Side, message};
 
 /// Removes the stream's records and our user. Without them the old primary cannot become a standby
 /// by receiving only the differences.
@@ -20,8 +21,11 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<
     let (client, mut standby, _) = clusters.let_in().await?;
     let (record, guard) = clusters.promotion(&mut standby).await?.unzip();
     if record.as_ref().is_some_and(|record| !record.is_open()) {
-        let message = "the promotion is not finished: run `etcd-syncer promote` again, or take it \
-                       back with --abort";
+        let message = message![
+            "the promotion is not finished: run ",
+            Command::syncer("promote"),
+            " again, or take it back with --abort"
+        ];
         return Err(Fatal::new(Exit::Failed, message));
     }
     let noted = record.map(|record| record.user);
@@ -65,9 +69,14 @@ pub async fn check_forget(clusters: &Clusters) -> Result<(), Fatal> {
     if !locked_out.contains(ROOT) || admins.any(can_log_in) {
         return Ok(());
     }
-    let message = "the password of user root was not replicated, and this removes the only other \
-                   user with role root. First log in as that user and run `etcdctl user passwd \
-                   root`; then run this again with --force";
+    let us = &clusters.standby.user;
+    let change = Command::etcdctl(Side::Standby, "user passwd root");
+    let message = message![
+        "the password of user root was not replicated, and this removes the only other user with \
+         role root. First run ",
+        clusters.standby.reached.connect_as(Some(us), change),
+        "; then run this again with --force"
+    ];
     Err(Fatal::new(Exit::Failed, message))
 }
 
@@ -129,7 +138,7 @@ async fn remove_user(
     match standby.change_auth(&[remove]).await.pop() {
         Some(Err(failure)) => Err(failure.into()),
         Some(Ok(())) | None => {
-            steps.done(format!("removed our user {name:?}"));
+            steps.done(format!("removed our user {}", name.in_quotes()));
             Ok(())
         }
     }

@@ -2,12 +2,13 @@
 
 use etcd_client::AlarmType;
 
-use super::clusters::Clusters;
+use super::clusters::{Clusters, replay_unfinished};
 use super::survey::Survey;
 use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use crate::replica::standby::{Guard, Leases};
+use crate::text::{Command, Escape as _, Message, Side, message};
 
 /// The facts gathered before anything is changed.
 #[derive(Debug)]
@@ -57,9 +58,13 @@ pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
 }
 
 /// For a checkpoint that [is disowned](Checkpoint::is_disowned), or beyond the primary.
-pub(super) const OTHER_HISTORY: &str = "the primary has another history than the standby, as after a \
-    restore from a backup. The standby may hold the only copy of later writes: promote it, or give \
-    them up with `etcd-syncer resync`";
+pub(super) fn other_history() -> Message {
+    message![
+        "the primary has another history than the standby, as after a restore from a backup. The \
+         standby may hold the only copy of later writes: promote it, or give them up with ",
+        Command::syncer("resync")
+    ]
+}
 
 /// The warning for a standby between two states of the primary, if it is promoted anyway.
 pub(super) const BETWEEN_STATES: &str =
@@ -75,24 +80,25 @@ pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> 
     else {
         return Ok(());
     };
-    let message = format!(
+    let message = message![
         "member {member} of the standby is out of space. Compact and defragment it or raise \
-         --quota-backend-bytes, then clear the alarm there with `etcdctl alarm disarm`. If a syncer \
-         runs, wait until it has written what it holds (`etcd-syncer status`), and run this again"
-    );
+         --quota-backend-bytes, then clear the alarm there with ",
+        Command::etcdctl(Side::Standby, "alarm disarm"),
+        ". If a syncer runs, wait until it has written what it holds (`etcd-syncer status`), and run \
+         this again"
+    ];
     Err(Fatal::new(Exit::StandbyRefuses, message))
 }
 
 pub(super) fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
-    let message = format!(
-        "the standby is between two states of the primary (index {}): a snapshot is half installed. \
-         Finish it with a running syncer, or with what is left of the primary: name members that \
-         answer with --primary-endpoints, or disks of members that do not with --data-dir (stream \
-         {:?}). If the --data-dir of a syncer has unfinished.db, run there {} (etcd 3.5 or later). If \
-         nothing is left, --accept-loss promotes the standby as it is",
-        checkpoint.index,
-        clusters.stream,
-        clusters.replay_unfinished(checkpoint.primary)
-    );
+    let (index, stream) = (checkpoint.index, clusters.stream.in_quotes());
+    let message = message![
+        "the standby is between two states of the primary (index {index}): a snapshot is half \
+         installed. Finish it with a running syncer, or with what is left of the primary: name \
+         members that answer with --primary-endpoints, or disks of members that do not with \
+         --data-dir (stream {stream}). If the --data-dir of a syncer has unfinished.db, run there ",
+        replay_unfinished(checkpoint.primary),
+        " (etcd 3.5 or later). If nothing is left, --accept-loss promotes the standby as it is"
+    ];
     Fatal::new(Exit::CannotResume, message)
 }

@@ -7,6 +7,7 @@ use super::survey::Survey;
 use crate::exit::{Exit, Fatal};
 use crate::replica::Signal;
 use crate::replica::standby::{Etcd, Leases as _};
+use crate::text::{Command, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Beyond the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
@@ -39,12 +40,13 @@ pub(super) async fn check_primary_is_lost(
                   URLs outdated?)"
         }
     };
-    let message = format!(
+    let message = message![
         "the primary takes writes: a running etcd-syncer is in contact with its leader{endpoints}. \
-         Clients would write to both clusters (split brain). For a planned move use `etcd-syncer \
-         switch`. Otherwise stop the primary's members, or use --force, and later writes to the \
-         primary are lost"
-    );
+         Clients would write to both clusters (split brain). For a planned move use ",
+        Command::syncer("switch"),
+        ". Otherwise stop the primary's members, or use --force, and later writes to the primary \
+         are lost"
+    ];
     Err(Fatal::new(Exit::Failed, message))
 }
 

@@ -11,6 +11,7 @@ use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
 use crate::replica::standby::{Etcd, Leases as _, Standby as _};
+use crate::text::{Command, message};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
 pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
@@ -49,8 +50,7 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     if clusters.handover.fences_primary && known.primary.takes_writes() {
         let primary = clusters.connect().await?;
         primary.must_be_root().await.map_err(|error| {
-            let message = format!("{error}; --fence-primary needs a --primary-user with role root");
-            Fatal::new(error.exit, message)
+            error.followed_by("; --fence-primary needs a --primary-user with role root")
         })?;
     }
     if known.promotion.is_none() {
@@ -88,8 +88,11 @@ async fn check_still_frozen(
     if policy.is_none_or(|stored| GuardPolicy::decode(&stored.value) != GuardPolicy::Freeze) {
         return Ok(());
     }
-    let message = "SPLIT BRAIN: the standby is open, and the old primary accepts writes again. Stop \
-                   its members, or freeze it with `etcd-syncer promote --fence-primary`";
+    let message = message![
+        "SPLIT BRAIN: the standby is open, and the old primary accepts writes again. Stop its \
+         members, or freeze it with ",
+        Command::syncer("promote --fence-primary")
+    ];
     Err(Fatal::new(Exit::Failed, message))
 }
 
@@ -98,7 +101,7 @@ async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
     // A user with the right is refused, too: this revision is in the future.
     match standby.compact(i64::MAX).await {
         Err(failure) if failure.is_denied() => {
-            let message = format!("a promotion compacts the standby: {failure}");
+            let message = message!["a promotion compacts the standby: ", failure];
             Err(Fatal::new(Exit::StandbyRefuses, message))
         }
         Ok(()) | Err(_) => Ok(()),
@@ -146,9 +149,8 @@ fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result
         .primary
         .is_frozen_for_another(known.cluster, &clusters.stream);
     if is_for_another && !clusters.force {
-        let error = clusters.frozen_for_another();
-        let message = format!("{error}. If that standby is lost, too, use --force");
-        return Err(Fatal::new(error.exit, message));
+        let error = Clusters::frozen_for_another();
+        return Err(error.followed_by(". If that standby is lost, too, use --force"));
     }
     Ok(())
 }

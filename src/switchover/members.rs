@@ -20,7 +20,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb;
 use crate::exit::{Exit, Fatal};
 use crate::replica::standby::{Etcd, read_users};
-use crate::text::Escape as _;
+use crate::text::{Escape as _, message};
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {
@@ -149,7 +149,7 @@ async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
             }
             match Box::pin(Peer::connect(primary, url)).await {
                 Ok(found) => peer = Some(found),
-                Err(error) => why = error.message,
+                Err(error) => why = error.to_string(),
             }
         }
         match peer {
@@ -226,7 +226,10 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
 async fn users_digest(member: &Client) -> Result<u64, Fatal> {
     let mut member = Etcd::new(member.cluster(Role::PRIMARY, Duration::ZERO));
     let users = Box::pin(read_users(&mut member)).await.map_err(|failure| {
-        let message = format!("the users of the primary cannot be read: {failure}");
+        let message = message![
+            "the users of the primary cannot be read: ",
+            failure.detail()
+        ];
         Fatal::new(Exit::CannotTell, message)
     })?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))

@@ -40,7 +40,7 @@ pub use abort::call_off;
 pub use access::{ElevatedUser, elevated_user};
 pub use advice::Advice;
 pub use caveats::{Caveat, caveats};
-pub use clusters::{Clusters, Handover, Remains};
+pub use clusters::{Clusters, Handover, Remains, replay_unfinished};
 pub use drill::drill;
 pub use fetch::fetch_target;
 pub use forget::{check_forget, forget};

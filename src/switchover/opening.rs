@@ -10,6 +10,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, PromotionStep};
 use crate::replica::standby::{Auth, Leases, Standby};
 use crate::replica::{Attached, Promoting};
+use crate::text::{Command, Escape as _, message};
 
 #[derive(Debug)]
 pub struct Opened {
@@ -47,7 +48,8 @@ pub async fn open<S: Standby + Auth + Leases>(
         None => None,
     };
     if let Some(user) = &user {
-        steps.done(format!("removed the stream's user; ours is {user:?} now"));
+        let user = user.in_quotes();
+        steps.done(format!("removed the stream's user; ours is {user} now"));
     }
     let mut leases = Attached::default();
     let (seen, mut before_opening) = (primary.seen, None);
@@ -137,10 +139,12 @@ fn advice(record: &Promotion, is_whole: bool) -> Advice {
 /// Leases run out here while a promotion is interrupted, and do not on a frozen primary.
 fn ran_out(missing: usize) -> Fatal {
     let missing = counted(missing, "key");
-    let message = format!(
-        "{missing} ran out here with their leases, and the frozen primary still has them: go \
-         back to it with `etcd-syncer switch --abort`, or do without them with `etcd-syncer promote \
-         --accept-loss`"
-    );
+    let message = message![
+        "{missing} ran out here with their leases, and the frozen primary still has them: go back \
+         to it with ",
+        Command::syncer("switch --abort"),
+        ", or do without them with ",
+        Command::syncer("promote --accept-loss")
+    ];
     Fatal::new(Exit::Failed, message)
 }

@@ -8,7 +8,7 @@ use etcd_client::AlarmType;
 
 use super::advice::Advice;
 use super::clusters::Clusters;
-use super::known::{Assessment, OTHER_HISTORY};
+use super::known::{Assessment, other_history};
 use super::promote::raise_index;
 use super::steps::Steps;
 use super::stream::Goal;
@@ -20,6 +20,7 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::{freeze, question, reserved};
 use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Kept, Watermark, leases_of, shortfall};
+use crate::text::{Command, Side, message};
 
 /// How far a standby may lag when the primary is frozen, and how long it has to get there.
 const CLOSE: Duration = Duration::from_secs(2);
@@ -62,11 +63,11 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
         return Ok(Course::Exact);
     }
     if known.checkpoint.is_disowned() {
-        return Err(Fatal::new(Exit::Failed, OTHER_HISTORY));
+        return Err(Fatal::new(Exit::Failed, other_history()));
     }
     let primary = clusters.connect().await?;
     primary.must_be_root().await.map_err(|error| {
-        let message = format!("{error}; --primary-user must have role root to freeze it");
+        let message = message![error, "; --primary-user must have role root to freeze it"];
         Fatal::new(error.exit, message)
     })?;
     if !clusters
@@ -304,15 +305,17 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
         return Ok(());
     };
     if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-        let message = "somebody else freezes the primary right now, or did not finish that: DO NOT CLEAR \
-                       ITS ALARMS. Run this again to see what came of it, or take it back with \
-                       `etcd-syncer switch --abort`";
+        let message = message![
+            "somebody else freezes the primary right now, or did not finish that: DO NOT CLEAR ITS \
+             ALARMS. Run this again to see what came of it, or take it back with ",
+            Command::syncer("switch --abort")
+        ];
         return Err(Fatal::new(Exit::Fenced, message));
     }
-    let message = format!(
-        "the primary has an alarm ({alarm:?} on member {member}): clear it first, with \
-         `etcdctl alarm disarm`"
-    );
+    let message = message![
+        "the primary has an alarm ({alarm:?} on member {member}): clear it first, with ",
+        Command::etcdctl(Side::Primary, "alarm disarm")
+    ];
     Err(Fatal::new(Exit::Failed, message))
 }
 

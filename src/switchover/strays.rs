@@ -13,10 +13,10 @@ use super::known::Assessment;
 use super::steps::Steps;
 use crate::client::{Members, aloud};
 use crate::exit::{Exit, Fatal};
-use crate::pipeline::scope::Scope;
 use crate::replica::standby::shared::Sample;
 use crate::replica::standby::{Etcd, Standby};
 use crate::replica::{Promoting, Reading, Watermark, temporary_stray_file, unverified_keys};
+use crate::text::{Command, message};
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -28,8 +28,7 @@ async fn unverified(
     standby: &mut Etcd,
 ) -> Result<(Sample, Option<Watermark>), Fatal> {
     let (checkpoint, _) = clusters.checkpoint(standby).await?;
-    let scope =
-        Scope::new(checkpoint.scope).map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    let scope = checkpoint.checked_scope()?;
     let (keys, until) = Box::pin(unverified_keys(standby, &clusters.stream, &scope)).await?;
     Ok((Sample::of(keys.iter()), until))
 }
@@ -119,13 +118,12 @@ pub(super) async fn repair_or_explain(
 ) -> Result<(), Fatal> {
     let repaired = repair(clusters, known, promoting, None, steps).await;
     repaired.map_err(|error| match error.exit == Exit::Failed {
-        true => {
-            let message = format!(
-                "{error}. Return to the primary with `etcd-syncer switch --abort`, or open the \
-                 standby as it is with `etcd-syncer promote --accept-loss`"
-            );
-            Fatal::new(error.exit, message)
-        }
+        true => error.followed_by(message![
+            ". Return to the primary with ",
+            Command::syncer("switch --abort"),
+            ", or open the standby as it is with ",
+            Command::syncer("promote --accept-loss")
+        ]),
         false => error,
     })
 }

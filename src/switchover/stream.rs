@@ -9,7 +9,6 @@ use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::plan::CompactionPolicy;
-use crate::pipeline::scope::Scope;
 use crate::pipeline::{HistoryPolicy, question, reserved};
 use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 use crate::replica::{self, Revisions};
@@ -114,8 +113,7 @@ pub(super) fn options(
     stream: &str,
     checkpoint: &Checkpoint,
 ) -> Result<replica::ReplicaOptions, Fatal> {
-    let scope = Scope::new(checkpoint.scope.clone())
-        .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+    let scope = checkpoint.checked_scope()?;
     Ok(replica::ReplicaOptions {
         stream: stream.to_owned(),
         scope: Arc::new(scope),

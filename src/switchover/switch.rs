@@ -27,6 +27,7 @@ use crate::ledger::checkpoint::{Checkpoint, Phase};
 use crate::pipeline::freeze;
 use crate::replica::standby::{Etcd, Failure, Leases as _};
 use crate::replica::{Kept, Replica, Watermark};
+use crate::text::{Command, Message, Side, message};
 
 /// How long the primary stays frozen for a standby that does not have its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
@@ -157,7 +158,7 @@ async fn freeze_and_open(
     let repairing = strays::repair(clusters, known, &mut promoting, verified, &mut steps);
     if let Err(error) = Box::pin(repairing).await {
         let abandoned = promoting.abandon(clusters.user()).await;
-        abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, format!("{error}; {why}"))))?;
+        abandoned.map_err(|why| stays_frozen(Fatal::new(why.exit, message![error, "; ", why])))?;
         return Err(Box::pin(thawed(clusters, own, &error)).await);
     }
     let resting = std::future::ready(Ok(()));
@@ -191,10 +192,11 @@ async fn freeze(
         }
         if began.elapsed() > FROZEN_MAX {
             let why = why_late(primary, &mut standby, own).await;
-            let message = format!(
-                "the standby is at index {} and did not get all entries within {FROZEN_MAX:?}: {why}",
-                checkpoint.index
-            );
+            let index = checkpoint.index;
+            let message = message![
+                "the standby is at index {index} and did not get all entries within {FROZEN_MAX:?}: ",
+                why
+            ];
             return Err(Fatal::new(Exit::Failed, message));
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -218,23 +220,23 @@ async fn freeze(
 /// Clears our own alarms after an error, unless another run promotes the standby, and reports the
 /// result.
 async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
+    let abort = Command::syncer("switch --abort");
     let now = match Box::pin(thaw_own(clusters, own)).await {
         Ok(Left::Nothing) => {
-            "called off, and the primary takes writes again: see that the syncer still runs"
+            "called off, and the primary takes writes again: see that the syncer still runs".into()
         }
-        Ok(Left::Frozen) => {
+        Ok(Left::Frozen) => message![
             "called off, and the primary stays frozen, as somebody else froze it, too: run this \
-             again, or `etcd-syncer switch --abort`"
-        }
-        Ok(Left::Promotion) => {
+             again, or ",
+            abort
+        ],
+        Ok(Left::Promotion) => message![
             "the primary stays frozen, as somebody else promotes this standby or has done so: run \
              this again to see what came of it"
-        }
-        Err(why) => {
-            &format!("THE PRIMARY MAY STILL BE FROZEN ({why}): run `etcd-syncer switch --abort`")
-        }
+        ],
+        Err(why) => message!["THE PRIMARY MAY STILL BE FROZEN (", why, "): run ", abort],
     };
-    Fatal::new(error.exit, format!("{error}; {now}"))
+    Fatal::new(error.exit, message![error, "; ", now])
 }
 
 async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
@@ -269,18 +271,20 @@ fn is_last(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
 }
 
 /// Why the standby has not come to the end of a frozen primary.
-async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> String {
+async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Message {
     if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
-        return "somebody cleared the alarms that froze the primary, such as with `etcdctl alarm \
-                disarm`, so it takes writes again: run this again"
-            .to_owned();
+        return message![
+            "somebody cleared the alarms that froze the primary, such as with `etcdctl alarm \
+             disarm`, so it takes writes again: run this again"
+        ];
     }
     match standby.alarms().await.as_deref() {
-        Ok([(member, alarm), ..]) => format!(
+        Ok([(member, alarm), ..]) => message![
             "it has an alarm ({alarm:?} on member {member}): if it is full, compact and defragment it or \
-             raise --quota-backend-bytes, then clear the alarm there with `etcdctl alarm disarm`"
-        ),
-        Ok([]) | Err(_) => "see `etcd-syncer status`".to_owned(),
+             raise --quota-backend-bytes, then clear the alarm there with ",
+            Command::etcdctl(Side::Standby, "alarm disarm")
+        ],
+        Ok([]) | Err(_) => "see `etcd-syncer status`".into(),
     }
 }
 
@@ -291,10 +295,8 @@ fn no_answer(within: Duration) -> Fatal {
 
 /// An error once the standby may be fenced.
 fn stays_frozen(error: impl Into<Fatal>) -> Fatal {
-    let error = error.into();
-    let message = format!(
-        "{error}; THE PRIMARY STAYS FROZEN: run the same command again, or take it back with \
-         `etcd-syncer switch --abort`"
-    );
-    Fatal::new(error.exit, message)
+    error.into().followed_by(message![
+        "; THE PRIMARY STAYS FROZEN: run the same command again, or take it back with ",
+        Command::syncer("switch --abort")
+    ])
 }

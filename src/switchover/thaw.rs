@@ -18,6 +18,7 @@ use crate::etcd::ids::LeaseId;
 use crate::exit::{Exit, Fatal};
 use crate::replica::lock::thaw_of;
 use crate::replica::standby::{Etcd, Failure, Leases as _, Standby as _};
+use crate::text::{Command, message};
 
 /// How long the lease outlives a process that ended in between, in seconds.
 const TTL: u32 = 10;
@@ -88,15 +89,21 @@ pub(super) fn must_rest(
     async {
         match asking.await {
             Ok(survey) if !survey.takes_writes() => Ok(()),
-            Ok(_) => Err(Fatal::new(Exit::Failed, TAKES_WRITES)),
-            Err(error) => Err(Fatal::new(Exit::Failed, error)),
+            Ok(_) => Err(takes_writes()),
+            Err(error) => Err(Fatal::new(Exit::Failed, error.to_string())),
         }
     }
 }
 
-const TAKES_WRITES: &str = "the primary takes writes again, so the standby is fenced and not opened: \
-                            clients would write to both clusters. Take that back with `etcd-syncer \
-                            promote --abort`; or stop the primary's members, and run this again";
+fn takes_writes() -> Fatal {
+    let message = message![
+        "the primary takes writes again, so the standby is fenced and not opened: clients would \
+         write to both clusters. Take that back with ",
+        Command::syncer("promote --abort"),
+        "; or stop the primary's members, and run this again"
+    ];
+    Fatal::new(Exit::Failed, message)
+}
 
 impl Thawing {
     /// Does it, unless that takes too long, and lets others go on.

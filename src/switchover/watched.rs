@@ -128,8 +128,7 @@ impl LastPoll {
     }
 
     async fn check_count(&self, replica: &Replica<Etcd>) -> Result<(), Fatal> {
-        let scope = Scope::new(replica.checkpoint().scope.clone())
-            .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let scope = replica.checkpoint().checked_scope()?;
         let ranges: Vec<_> = scope.parts().map(|(part, _)| part.clone()).collect();
         let ours = ranges
             .iter()

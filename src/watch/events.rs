@@ -8,6 +8,7 @@ use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, Revision};
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::{Exit, Fatal};
+use crate::text::{Command, Message, ToMessage, message};
 
 /// Memory that a revision and an event take beside keys and values until they are written.
 const REVISION_BYTES: usize = 2_000;
@@ -43,10 +44,7 @@ pub enum Interruption {
     /// Only a copy of the primary brings the standby up to date.
     #[error("{0}")]
     Compare(String),
-    #[error(
-        "the primary has another history than the standby, as after a restore from a backup: {0}. The standby \
-         stays as it is; `etcd-syncer resync` makes it the copy of the new history"
-    )]
+    #[error("{}", self.to_message())]
     NewHistory(String),
     #[error(
         "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}"
@@ -55,6 +53,20 @@ pub enum Interruption {
         found: ClusterId,
         expected: ClusterId,
     },
+}
+
+impl ToMessage for Interruption {
+    fn to_message(&self) -> Message {
+        let Self::NewHistory(evidence) = self else {
+            return Message::plain(self);
+        };
+        message![
+            "the primary has another history than the standby, as after a restore from a backup: \
+             {evidence}. The standby stays as it is; ",
+            Command::syncer("resync"),
+            " makes it the copy of the new history"
+        ]
+    }
 }
 
 impl From<Failure> for Interruption {

@@ -41,11 +41,11 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
             Some(Ok(found)) if name == stream => {
                 return Scope::new(found.scope)
                     .map(Some)
-                    .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error));
+                    .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
             }
             Some(Ok(_)) => others.push(name),
             Some(Err(error)) if name == stream => {
-                return Err(Fatal::new(Exit::ForeignCheckpoint, error));
+                return Err(Fatal::new(Exit::ForeignCheckpoint, error.to_string()));
             }
             Some(Err(_)) | None => {}
         }

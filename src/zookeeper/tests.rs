@@ -222,7 +222,7 @@ fn another_tree_deletes_nothing_until_ours_returns_or_an_operator_agrees() {
                 interrupt(&mut stream);
                 stream.settle();
                 let held = stream.mirror.held(Duration::MAX).unwrap();
-                assert!(held.reason.contains(reason), "{held}");
+                assert!(held.reason.contains(reason), "{held:?}");
                 assert!(stream.ledger.key(b"/r/a").is_some());
                 stream.server.zxid += 100;
             }

@@ -1,12 +1,12 @@
 //! The state of a stream from ZooKeeper, for the status page. Pure.
 
-use std::fmt;
 use std::time::Instant;
 
 use super::client::Watches;
 use crate::etcd::plural::counted;
 use crate::ledger::checkpoint::zookeeper::Census;
 use crate::replica::standby::shared::Sample;
+use crate::text::{Command, Message, ToMessage, message};
 
 #[derive(Clone, Debug, Default)]
 pub struct ZooKeeperView {
@@ -51,18 +51,18 @@ pub struct HeldDeletions {
     pub seconds_left: Option<u64>,
 }
 
-impl fmt::Display for HeldDeletions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "holding back the deletion of {}",
-            counted(self.keys, "key")
-        )?;
-        if let Some(seconds) = self.seconds_left {
-            write!(f, " for another {seconds} s")?;
-        }
-        let remedy = "If that is intended, run `etcd-syncer allow-deletions`";
-        write!(f, ": {}. {remedy}", self.reason)
+impl ToMessage for HeldDeletions {
+    fn to_message(&self) -> Message {
+        let (keys, reason) = (counted(self.keys, "key"), &self.reason);
+        let left = self
+            .seconds_left
+            .map(|left| format!(" for another {left} s"));
+        message![
+            "holding back the deletion of {keys}",
+            left.unwrap_or_default(),
+            ": {reason}. If that is intended, run ",
+            Command::syncer("allow-deletions")
+        ]
     }
 }
 
@@ -81,10 +81,11 @@ impl ZooKeeperView {
 
     /// Why the keys are not the tree, although there is a session.
     #[must_use]
-    pub fn not_in_sync(&self) -> Option<String> {
-        Some(if let Some(held) = &self.held {
-            held.to_string()
-        } else if !self.is_compared {
+    pub fn not_in_sync(&self) -> Option<Message> {
+        if let Some(held) = &self.held {
+            return Some(held.to_message());
+        }
+        let why = if !self.is_compared {
             format!(
                 "comparing the tree with the keys, {} nodes so far",
                 self.nodes.nodes
@@ -108,6 +109,7 @@ impl ZooKeeperView {
             format!("many nodes are vanishing: the deletion of {keys} waits for a few seconds")
         } else {
             return None;
-        })
+        };
+        Some(why.into())
     }
 }

@@ -350,7 +350,7 @@ impl State {
         });
         if puts.len() < count || deleted {
             let what = "etcdserver: duplicate key given in txn request";
-            return Err(Failure::Refused(what.to_owned()));
+            return Err(Failure::Refused(what.into()));
         }
         Ok(())
     }
@@ -603,7 +603,7 @@ impl Standby for FakeStandby {
         let mut state = self.state();
         if revision > state.revision {
             let what = "etcdserver: mvcc: required revision is a future revision";
-            return Err(Failure::Refused(what.to_owned()));
+            return Err(Failure::Refused(what.into()));
         }
         state.compacted = state.compacted.max(revision);
         Ok(())

@@ -8,14 +8,14 @@ use super::sources::{Source, sources};
 /// Each folder with what it may import. A folder imports only what stands above it here, so nothing
 /// runs in circles, and nothing but the command line knows the whole.
 const IMPORTS: &[(&str, &str)] = &[
-    ("exit", ""),
     // Every module may import it.
     ("text", ""),
     ("tls", ""),
     ("etcd", "tls"),
+    ("exit", "etcd"),
     ("client", "etcd exit"),
     ("pipeline", "etcd"),
-    ("ledger", "etcd pipeline"),
+    ("ledger", "etcd exit pipeline"),
     ("snapshot", "etcd pipeline"),
     ("peer", "etcd exit tls"),
     ("learner", "etcd exit peer pipeline"),
@@ -310,7 +310,10 @@ fn pure_modules_are_pure() {
 #[test]
 fn outside_text_is_escaped_in_one_place() {
     let mut violations = Vec::new();
-    for source in sources("src").iter().filter(|source| source.name != "text") {
+    for source in sources("src")
+        .iter()
+        .filter(|source| source.name != "text/escape")
+    {
         let mut lines = source.program();
         lines.retain(|(_, line)| line.contains("escape_ascii") || line.contains("escape_debug"));
         violations.extend(lines.iter().map(|(number, _)| source.at(*number)));
@@ -319,6 +322,23 @@ fn outside_text_is_escaped_in_one_place() {
         &violations,
         "use `text::Escape`, which also escapes backticks",
     );
+}
+
+/// A command in a format string gets no quoting and no connection options.
+#[test]
+fn no_value_is_formatted_into_a_command() {
+    let mut violations = Vec::new();
+    for source in sources("src") {
+        for (number, line) in source.program() {
+            let mut spans = line.split('`').skip(1).step_by(2);
+            let is_command = |span: &str| span.starts_with("etcd") || span.starts_with("{etcd");
+            let is_code = !line.trim_start().starts_with("//");
+            if is_code && spans.any(|span| is_command(span) && span.contains('{')) {
+                violations.push(source.at(number));
+            }
+        }
+    }
+    assert_none(&violations, "use `text::Command`");
 }
 
 #[test]

@@ -313,7 +313,7 @@ async fn a_refusal_ends_the_batch_and_the_next_may_go_on() {
         Failure::TooLarge("told to".to_owned()),
         Failure::TooManyOps("told to".to_owned()),
         Failure::Diverged("told to".to_owned()),
-        Failure::Refused("told to".to_owned()),
+        Failure::Refused("told to".into()),
     ] {
         let standby = FakeStandby::with_faults([(0, Fault::Fails(failure.clone()))]);
         let mut writer = writer(&standby, Guard::NothingThere);
@@ -365,7 +365,7 @@ async fn trouble_is_shown_until_it_is_over() {
             let waited = tokio::time::timeout(Duration::from_secs(120), write).await;
             assert!(waited.is_err(), "{waited:?}");
         }
-        assert_eq!(*seen.borrow(), Some(failure.to_string()));
+        assert_eq!(seen.borrow().as_deref(), Some(&*failure.to_string()));
         let calls = standby.state().calls;
         // Waits grow to half a second and no longer.
         assert!((240..660).contains(&calls), "{calls} calls");

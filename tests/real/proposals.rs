@@ -89,7 +89,9 @@ async fn outcome(bench: &Real, mut chain: Vec<Link>) -> Result<(String, Contents
     let end = match writer.write_chain(first, chain).await {
         Ok((_, count)) if count == length => "complete".to_owned(),
         Ok(_) => "over a limit".to_owned(),
-        Err(WriteError::Refused(Failure::Refused(why) | Failure::Diverged(why))) => why,
+        Err(WriteError::Refused(why @ (Failure::Refused(_) | Failure::Diverged(_)))) => {
+            why.reason().to_owned()
+        }
         Err(other) => return Err(other.into()),
     };
     Ok((end, bench.contents().await?))

@@ -49,10 +49,10 @@ pub(super) async fn check(
     };
     if let Some(failure) = failure {
         let found = format!("they would fall back to the client API: {failure}");
-        report.warning(WHAT, found, Some(&remedy));
+        report.warning(WHAT, found, Some(remedy.into()));
     } else if port.urls().iter().unique().count() < advertised.len() {
         let found = "they work only while a member in --standby-peer-urls is the leader";
-        report.warning(WHAT, found, Some(&remedy));
+        report.warning(WHAT, found, Some(remedy.into()));
     } else {
         report.ok(WHAT, "the standby's leader accepts them on its peer port");
     }
@@ -72,5 +72,5 @@ fn suggest(option: &str, report: &mut Checklist<'_>) {
         remedy += " with --standby-peer-trusted-ca-file, --standby-peer-cert-file and \
                    --standby-peer-key-file";
     }
-    report.warning(WHAT, found, Some(&remedy));
+    report.warning(WHAT, found, Some(remedy.into()));
 }

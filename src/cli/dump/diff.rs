@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::Stop;
-use super::items::printable;
 use super::items::{self, Fields, HIDDEN, Item, Opened, Show};
 use crate::pipeline::resolve::{Digest, DigestKey};
 use crate::snapshot::{self, LiveKey};
+use crate::text::printable;
 
 /// Options of `dump diff`.
 #[derive(Debug, clap::Args)]

@@ -80,14 +80,6 @@ pub(super) fn text(bytes: &[u8]) -> String {
     bytes.escaped()
 }
 
-/// An item's name for a terminal. That of a key is escaped already, and that of a user is not.
-pub(super) fn printable(name: &str) -> String {
-    match name.contains(char::is_control) {
-        true => name.escaped(),
-        false => name.to_owned(),
-    }
-}
-
 /// The fields of a JSON object, without those that are null.
 pub(super) fn fields(value: Value) -> Fields {
     let Value::Object(fields) = value else {

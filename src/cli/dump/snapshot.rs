@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::items::printable;
 use super::items::{self, Fields, Opened, Show};
 use crate::snapshot::{self, FileForm};
+use crate::text::printable;
 
 /// Options of `dump snapshot`.
 #[derive(Debug, clap::Args)]

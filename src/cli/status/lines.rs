@@ -389,7 +389,7 @@ mod tests {
             page.events = vec![event; 5];
             of(&page, Screen::default())
         };
-        let text = page(Phase::Joining("x".to_owned()));
+        let text = page(Phase::Joining("x".into()));
         assert_eq!(text.lines().count(), 10, "{text}");
         assert!(text.starts_with("in sync     no: joining: x\nstream      test, joining: x\n"));
         assert!(text.ends_with("\n            03:12:09Z following a leader (2 times)"));

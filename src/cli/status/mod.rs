@@ -70,7 +70,7 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
             unless_closed(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
-        let text = answer.map_or_else(|fatal| fatal.message, |(text, _)| text);
+        let text = answer.map_or_else(|fatal| fatal.to_string(), |(text, _)| text);
         let clear = if out.is_terminal() { CLEAR } else { "" };
         let written = writeln!(out, "{clear}{text}");
         if written.is_err() {

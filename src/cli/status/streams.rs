@@ -46,7 +46,7 @@ impl Clusters {
             Some(primary) => primary
                 .reach()
                 .await
-                .map_err(|failure| primary.fatal("ask", &failure).message),
+                .map_err(|failure| primary.fatal("ask", &failure).to_string()),
             None => Err("give --primary-endpoints".to_owned()),
         };
         let stored = stored_streams(&self.standby).await.map_err(failed)?;
@@ -106,7 +106,7 @@ async fn ask_writer(
     let ask = async |address: &String| {
         let (_, page) = fetch::fetch(args, address)
             .await
-            .map_err(|fatal| fatal.message)?;
+            .map_err(|fatal| fatal.to_string())?;
         // Only the process with the lock knows the standby's id.
         if page.stream != stream.name || page.standby_cluster_id.as_deref() != Some(standby) {
             return Err(format!(
@@ -116,7 +116,7 @@ async fn ask_writer(
         let lag = page.lag.filter(|lag| lag.unknown.is_none());
         Ok(WriterStatus {
             url: canonical(&page.url),
-            not_in_sync: page.not_in_sync,
+            not_in_sync: page.not_in_sync.map(|why| why.to_string()),
             lag_entries: lag.map(|lag| lag.entries),
             check: page.check,
         })

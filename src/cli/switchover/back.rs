@@ -11,7 +11,7 @@ use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
 use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
 use crate::switchover::steps::Steps;
-use crate::text::Escape as _;
+use crate::text::{Command, Escape as _, message, printable};
 
 /// Keys that are shown of each kind; `--json` has all.
 const SHOWN: usize = 10;
@@ -86,7 +86,7 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
                 out,
                 "only there   {}: {}{more}",
                 counted(names.len(), what),
-                some.join(", ").replace(char::is_control, "\u{fffd}")
+                printable(&some.join(", "))
             )?;
         }
     }
@@ -98,12 +98,17 @@ fn describe(found: &OldPrimary, out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     if let Some(file) = &found.saved {
-        writeln!(
-            out,
-            "saved in     {}: `etcd-syncer dump snapshot` shows it, and `etcd-syncer replay --snapshot \
-             FILE --primary-cluster-id {old}` brings it to an empty cluster",
-            file.display()
-        )?;
+        let show = Command::syncer("dump snapshot").arg(file.display());
+        let restore = Command::syncer("replay --snapshot").arg(file.display());
+        let restore = restore.option("primary-cluster-id", old);
+        let restore = restore.option("standby-endpoints", "URL");
+        let advice = message![
+            show,
+            " shows it, and ",
+            restore,
+            " brings it to an empty cluster"
+        ];
+        writeln!(out, "saved in     {}: {advice}", file.display())?;
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use crate::etcd::commands::Reached;
 use crate::etcd::plural::counted;
 use crate::replica::unix_now;
-use crate::switchover::{Assessment, Clusters, PromotionReport, SurveyAnswer};
-use crate::text::Escape as _;
-use crate::text::shell_word;
+use crate::switchover::{Assessment, Clusters, PromotionReport, SurveyAnswer, replay_unfinished};
+use crate::text::{Command, Escape as _, Side, ToMessage as _, message, printable};
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
@@ -139,7 +139,9 @@ fn describe_backlog(
                 out,
                 "snapshot if the syncer has ended or restarted, and the primary was etcd 3.5 or \
                  later, first run this in the syncer's --data-dir: {}",
-                clusters.replay_unfinished(known.checkpoint.primary)
+                clusters
+                    .connections()
+                    .complete(&replay_unfinished(known.checkpoint.primary))
             )?;
         }
     }
@@ -156,7 +158,11 @@ fn ago(time: u64) -> String {
     format!("{} ago", humantime::format_duration(age))
 }
 
-pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print(
+    report: &PromotionReport,
+    cluster: &Reached,
+    out: &mut impl Write,
+) -> io::Result<()> {
     writeln!(
         out,
         "\nCluster {} is open for clients. It holds primary {} up to index {}, revision {}.",
@@ -188,36 +194,56 @@ pub(super) fn print(report: &PromotionReport, out: &mut impl Write) -> io::Resul
     if let Some(user) = &report.elevated_user {
         writeln!(out, "WARNING: {}.", user.warning())?;
     }
+    print_access(report, cluster, out)?;
+    print_clients(report, out)
+}
+
+/// The users and alarms that keep clients out, or let everybody in.
+fn print_access(
+    report: &PromotionReport,
+    cluster: &Reached,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let is_root_locked_out = report
+        .users_without_password
+        .iter()
+        .any(|user| user == "root");
+    let ours = report.user.as_deref().or(cluster.user.as_deref());
+    let admin = ours.filter(|_| is_root_locked_out).unwrap_or("root");
+    let admin = (!report.is_open_to_anybody).then_some(admin);
+    let etcdctl = |words| cluster.connect_as(admin, Command::etcdctl(Side::Standby, words));
     if report.is_open_to_anybody {
         writeln!(
             out,
             "WARNING: ANYBODY CAN WRITE. The primary had auth enabled, and this cluster has not. \
-             Create the users that it lacks, root among them; then `etcdctl user passwd root` and `etcdctl auth enable`"
+             Create the users that it lacks, root among them; then {}",
+            message![etcdctl("user passwd root"), " and ", etcdctl("auth enable")]
         )?;
     }
     let locked_out = report.users_without_password.iter();
     for user in locked_out.filter(|user| Some(*user) != report.user.as_ref()) {
+        let change = etcdctl("user passwd").names([user]).to_message();
         writeln!(
             out,
-            "user {} needs a new password: `etcdctl user passwd {}`",
-            user.in_quotes(),
-            shell_word(user)
+            "user {} needs a new password: {change}",
+            user.in_quotes()
         )?;
     }
     for alarm in &report.alarms {
         writeln!(
             out,
-            "ALARM {alarm}: free space if it is about that, else replace that member; then `etcdctl \
-             alarm disarm`"
+            "ALARM {alarm}: free space if it is about that, else replace that member; then {}",
+            etcdctl("alarm disarm").to_message()
         )?;
     }
     if let Some(user) = &report.user {
         writeln!(
             out,
-            "our user of this cluster is {user:?} now, with the same password"
+            "our user of this cluster is {} now, with the same password",
+            user.in_quotes()
         )?;
     }
-    print_clients(report, out)
+    Ok(())
 }
 
 /// The result of `--on-open`, and the steps that finish the move.
@@ -226,8 +252,7 @@ pub(super) fn print_old_primary(report: &PromotionReport, out: &mut impl Write) 
         let result = hook.error.as_deref().unwrap_or("succeeded");
         writeln!(out, "\n--on-open {result} ({:.2} s)", hook.seconds)?;
         for line in hook.output.lines() {
-            let line = line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}");
-            writeln!(out, "> {line}")?;
+            writeln!(out, "> {}", printable(line))?;
         }
     }
     writeln!(out, "\nThe old primary:")?;

@@ -35,6 +35,7 @@ use crate::replica::standby::{Etcd, Guard, Leases as _, Standby as _};
 use crate::replica::{Signal, lock, read_record};
 use crate::status::{OldPrimaryState, Phase, PromotionPage};
 use crate::switchover::Clusters;
+use crate::text::Message;
 
 /// Short leases must be renewed within a second of the opening.
 const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
@@ -90,7 +91,7 @@ impl NewPrimary {
         let has_command = Signal::Promoting.is_raised(&mut etcd, stream).await?;
         let record = match read_record(&mut etcd, stream).await? {
             Some((record, guard)) => {
-                let record = record.map_err(|why| Failure::Refused(why.to_string()))?;
+                let record = record.map_err(|why| Failure::Refused(Message::plain(why)))?;
                 Some((record, guard))
             }
             None => None,
@@ -205,7 +206,7 @@ impl Process {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
                         if self.config.after_promotion == AfterPromotion::Exit {
-                            tracing::warn!(reason = why, "the old primary cannot be guarded");
+                            tracing::warn!(reason = &*why, "the old primary cannot be guarded");
                             return None;
                         }
                         sleep(RETRY_REFUSED_AFTER).await;

@@ -66,7 +66,7 @@ impl Members {
 }
 
 async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe, String> {
-    let status = member.status().await.map_err(|error| error.message)?;
+    let status = member.status().await.map_err(|error| error.to_string())?;
     let endpoint = member.endpoint();
     // A name or a load balancer may lead to the new primary by now.
     let header = status.header().filter(|it| it.cluster_id() == old.0);
@@ -103,7 +103,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
             && let Err(error) = Box::pin(freeze_again(context, &mut new, old)).await
         {
             new.cluster().leave_endpoint();
-            detail = Some(error.message);
+            detail = Some(error.to_string());
             pause = POLL_TO_ALERT;
         }
         context.page.send_modify(|page| {

@@ -1,11 +1,10 @@
 //! Advice for an operator whose primary does not list this process. Pure.
 
-use std::fmt;
-
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::version::Version;
+use crate::text::{Escape as _, Message, ToMessage, message};
 
 /// No member of the primary has our URL.
 #[derive(Debug)]
@@ -22,33 +21,24 @@ pub(super) struct NotListed<'a> {
     pub(super) is_waiting: bool,
 }
 
-impl fmt::Display for NotListed<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            cluster,
-            url,
-            stream,
-            ..
-        } = self;
-        let add = self.primary.add_learner(stream, url);
-        write!(
-            f,
-            "no member of the primary {cluster} has the peer URL {url}"
-        )?;
+impl ToMessage for NotListed<'_> {
+    fn to_message(&self) -> Message {
+        let (cluster, url, stream) = (self.cluster, self.url, self.stream);
+        let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
-            return write!(f, ": waiting for `{add}`");
+            let add = self.primary.add_learner(stream, url);
+            return message![advice, ": waiting for ", add];
         };
-        let (id, urls) = (learner.id, learner.peer_urls.join(","));
-        write!(
-            f,
+        let (id, urls) = (learner.id, learner.peer_urls.join(",").escaped());
+        advice.push(&format!(
             ", and learner {id} with {urls} holds the place for learners"
-        )?;
+        ));
         if !self.is_waiting {
             let replace = self.primary.set_urls(self.release, id, stream, url);
-            write!(f, "; if it is this one, run {replace}")?;
+            advice.push(&message!["; if it is this one, run ", replace]);
         }
         let add = self.primary.add_urls(self.release, learner, stream, url);
-        write!(f, "; if it is another replica of this stream, {add}")
+        message![advice, "; if it is another replica of this stream, ", add]
     }
 }
 
@@ -85,7 +75,7 @@ mod tests {
                 ..Reached::default()
             },
         };
-        not_listed.to_string()
+        not_listed.to_message().to_string()
     }
 
     #[test]

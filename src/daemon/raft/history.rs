@@ -68,7 +68,7 @@ impl App {
             }
             // Another replica may reach members that know it.
             let what = "asking the primary whether it still has the history of the standby";
-            let phase = Phase::Joining(what.to_owned());
+            let phase = Phase::Joining(what.into());
             self.turn.board.phase.send_replace(phase);
             tokio::time::sleep(backoff.next_wait()).await;
         }

@@ -102,7 +102,7 @@ impl App {
         self.turn
             .board
             .phase
-            .send_replace(Phase::Installing(Some(what)));
+            .send_replace(Phase::Installing(Some(what.into())));
         self.turn.unless_stopped(source.deliveries.recv()).await?
     }
 

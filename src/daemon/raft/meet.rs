@@ -11,7 +11,7 @@ use crate::client::Members;
 use crate::config::{Config, Peers};
 use crate::daemon::claim::in_both;
 use crate::etcd::backoff::Backoff;
-use crate::etcd::commands::{Commands, Reached};
+use crate::etcd::commands::{Connections, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::member::Member;
 use crate::etcd::session::AuthSession;
@@ -21,6 +21,7 @@ use crate::peer::join::{self, Enrollment, Lookup};
 use crate::peer::{Transport, members};
 use crate::replica::ContactError;
 use crate::status::Phase;
+use crate::text::{Message, ToMessage as _};
 
 /// How long a member may take to answer a question about the membership.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,22 +45,23 @@ pub(super) async fn introduce(peers: &Peers, transport: &Transport) -> Infallibl
     }
 }
 
-/// The commands that messages name. A learner that is added again keeps the URLs of all replicas.
-pub(super) async fn commands(config: &Config, transport: &Transport) -> Commands {
+/// The options for suggested commands. A learner that is added again keeps all its URLs.
+pub(super) async fn connections(config: &Config, transport: &Transport) -> Connections {
     let members = transport.members();
     let us = transport.identity().map(|identity| identity.us);
     let us = members.iter().find(|member| Some(member.id) == us);
-    let urls = us.map_or(config.url(), |us| us.peer_urls.join(","));
-    config.commands_for(&reached(config, &members).await, &urls)
+    Connections {
+        peer_urls: us.map_or(config.url(), |us| us.peer_urls.join(",")),
+        primary: reached(config, &members).await,
+        ..config.connections()
+    }
 }
 
 /// The end of a process whose member was removed.
 pub(super) async fn removed(config: &Config, transport: &Transport, why: String) -> Fatal {
-    let commands = Box::pin(commands(config, transport)).await;
-    Fatal::new(
-        Exit::Removed,
-        commands.complete(&LearnerEnd::Removed(why).to_string()),
-    )
+    let connections = Box::pin(connections(config, transport)).await;
+    let message = connections.complete(&LearnerEnd::Removed(why));
+    Fatal::new(Exit::Removed, message)
 }
 
 impl App {
@@ -81,7 +83,7 @@ impl App {
             let waiting_for = match lookup {
                 Ok(Lookup::Found(found)) if found.versions.is_some() => return Ok(Some(found)),
                 Ok(Lookup::Found(_)) => {
-                    "no member of the primary says which release of etcd it runs".to_owned()
+                    "no member of the primary says which release of etcd it runs".into()
                 }
                 // The replica that wrote has had the voter removed, which this one saw while it
                 // waited.
@@ -92,7 +94,7 @@ impl App {
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
                         match self.unfit_certificate().await {
-                            Some(why) => why,
+                            Some(why) => why.into(),
                             None => {
                                 how_to_add(&self.turn.config, &self.peers, cluster, &members, false)
                                     .await
@@ -107,7 +109,7 @@ impl App {
                 Err(join::JoinError::Voter { found, .. }) => return Ok(Some(*found)),
                 Err(error) => match join_exit(&error) {
                     Some(exit) => return Err(Fatal::new(exit, error)),
-                    None => error.to_string(),
+                    None => error.to_message(),
                 },
             };
             let phase = Phase::Joining(waiting_for.clone());
@@ -149,7 +151,7 @@ async fn how_to_add(
     cluster: ClusterId,
     members: &[Member],
     is_waiting: bool,
-) -> String {
+) -> Message {
     let has_learner = members.iter().any(|member| member.is_learner);
     let mut release = None;
     if has_learner && let Some(url) = peers.urls.first() {
@@ -165,17 +167,17 @@ async fn how_to_add(
         is_waiting,
         primary: &reached(config, members).await,
     };
-    not_listed.to_string()
+    not_listed.to_message()
 }
 
 /// Why a replica that waits could not take over, if the primary says so.
-pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<String> {
+pub(super) async fn why_barred(config: &Config, peers: &Peers) -> Option<Message> {
     match look_up(peers).await {
         Ok(Lookup::NotListed { cluster, members }) => {
             Some(Box::pin(how_to_add(config, peers, cluster, &members, true)).await)
         }
         Ok(Lookup::Found(_)) => None,
-        Err(error) => join_exit(&error).map(|_| error.to_string()),
+        Err(error) => join_exit(&error).map(|_| error.to_message()),
     }
 }
 

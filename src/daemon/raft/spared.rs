@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::quorum::completes;
 use crate::status::{Board, Joined};
+use crate::text::{Command, Side};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -23,8 +24,8 @@ pub async fn until_spared(board: Arc<Board>) {
             return;
         };
         if !is_said {
-            let remove = format!("`etcdctl member remove {}`", joined.member);
-            let remove = board.commands.complete(&remove);
+            let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
+            let remove = board.connections.complete(&remove);
             tracing::error!(
                 "the primary counts this process as a voter and takes no writes without it, so it \
                  does not end yet: {remove}, and it ends by itself. Told once more it ends at once, \

@@ -263,8 +263,8 @@ impl App {
 
     async fn halted(&self, mut halt: Halt) -> Exit {
         if halt.exit == Exit::Removed {
-            let commands = meet::commands(&self.turn.config, &self.transport).await;
-            halt.reason = commands.complete(&halt.reason);
+            let connections = meet::connections(&self.turn.config, &self.transport).await;
+            halt.reason = connections.complete(&halt.reason);
         }
         self.turn.halted(halt).await
     }

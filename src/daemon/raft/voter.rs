@@ -19,6 +19,7 @@ use crate::exit::{Exit, Fatal, Halt};
 use crate::peer::Transport;
 use crate::peer::join::{self, Enrollment};
 use crate::status::{Board, Joined, Phase};
+use crate::text::{Command, Side, ToMessage as _, message};
 
 /// An operator who promoted it by mistake and undoes it at once should not find it gone.
 /// Until it is gone, the loss of the leader may leave the primary without one.
@@ -37,10 +38,12 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
         let Some(us) = transport.identity().map(|identity| identity.us) else {
             continue;
         };
-        let commands = meet::commands(config, transport).await;
-        let by_hand = commands.complete(&format!(
-            "`etcdctl member remove {us}`, then `etcdctl member add --learner`"
-        ));
+        let connections = meet::connections(config, transport).await;
+        let by_hand = connections.complete(&message![
+            Command::etcdctl(Side::Primary, "member remove").arg(us),
+            ", then ",
+            Command::add_learner()
+        ]);
         tracing::error!(
             member = %us,
             "the primary counts this learner as a voter: somebody, or a tool such as k3s, promoted it \
@@ -133,9 +136,9 @@ pub(super) async fn stay(
             versions: None,
         }),
     });
-    let why = why.map_or_else(String::new, |why| why.to_string());
-    let reason = config.commands().complete(&why);
-    tracing::error!(reason, "the stream has halted");
+    let why = why.map(|why| why.to_message()).unwrap_or_default();
+    let reason = config.connections().complete(&why);
+    tracing::error!(reason = &*reason, "the stream has halted");
     let halt = Halt::new(Exit::NotALearner, &reason);
     board.phase.send_replace(Phase::Halted(halt));
     let mut removed_by = transport.removed_by();

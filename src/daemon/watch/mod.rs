@@ -25,6 +25,7 @@ use crate::pipeline::{self, Judge};
 use crate::replica::standby::Etcd;
 use crate::replica::{End, Input, Replica, Revisions};
 use crate::status::Phase;
+use crate::text::{Message, ToMessage as _, message};
 use crate::watch::{
     Attempt, Follower, Interruption, Mirror, Reader, Users, WatchedPrimary, adopt, target,
 };
@@ -39,7 +40,7 @@ const SNAPSHOT_ATTEMPTS: u32 = 3;
 enum Ending {
     Stopped,
     Halted(Halt),
-    NewHistory(String),
+    NewHistory(Message),
     /// The endpoints show only a namespace, which is followed like a prefix.
     Namespace(String),
     /// The members at the endpoints were replaced by others.
@@ -122,14 +123,14 @@ async fn meet(turn: &Turn, client: &Client) -> WatchedPrimary {
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     turn.board
         .phase
-        .send_replace(Phase::Joining("asking the primary".to_owned()));
+        .send_replace(Phase::Joining("asking the primary".into()));
     loop {
         let client = with_discovered(client.clone(), &turn.board);
         let why = match WatchedPrimary::meet(&client, &turn.config.replica.scope).await {
             Ok(primary) => return primary,
             Err(why) => why,
         };
-        let phase = Phase::Joining(why.to_string());
+        let phase = Phase::Joining(why.to_message());
         if turn.board.phase.send_replace(phase.clone()) != phase {
             tracing::warn!("{why}");
         }
@@ -162,7 +163,7 @@ impl Stream<'_> {
         if checkpoint.is_disowned() && !checkpoint.is_by_content() {
             return Ending::NewHistory(
                 Interruption::NewHistory("an earlier process found that out".to_owned())
-                    .to_string(),
+                    .to_message(),
             );
         }
         adopt(checkpoint);
@@ -250,7 +251,7 @@ impl Stream<'_> {
         };
         match (end, interruption) {
             (End::Closed, Some(why @ Interruption::NewHistory(_))) => {
-                Break(Ending::NewHistory(why.to_string()))
+                Break(Ending::NewHistory(why.to_message()))
             }
             (End::Closed, Some(why @ Interruption::Namespace(_))) => {
                 Break(Ending::Namespace(why.to_string()))
@@ -280,9 +281,9 @@ impl Stream<'_> {
         );
         let (held, mut failed_snapshots) = (replica.checkpoint().revision, 0);
         let (_file, reader, target) = loop {
-            phase.send_replace(Phase::Installing(Some(format!(
+            phase.send_replace(Phase::Installing(Some(message![
                 "copying the primary: {why}"
-            ))));
+            ])));
             sleep(wait).await;
             let copying = async {
                 let file = copy_file(folder)?;
@@ -305,7 +306,7 @@ impl Stream<'_> {
             match Box::pin(copying).await {
                 Ok(copied) => break copied,
                 Err(error @ Interruption::NewHistory(_)) => {
-                    return Break(Ending::NewHistory(error.to_string()));
+                    return Break(Ending::NewHistory(error.to_message()));
                 }
                 Err(error @ Interruption::Namespace(_)) => {
                     return Break(Ending::Namespace(error.to_string()));
@@ -324,7 +325,7 @@ impl Stream<'_> {
         };
         match Box::pin(replica.install(target, Rules::newest())).await {
             Ok(()) => Continue(reader),
-            Err(error) if error.is_new_history() => Break(Ending::NewHistory(error.to_string())),
+            Err(error) if error.is_new_history() => Break(Ending::NewHistory(error.to_message())),
             Err(error) => Break(Ending::Halted(error.halt())),
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::Stream;
 use crate::etcd::ids::Revision;
 use crate::status::{SourceRow, SourceView};
+use crate::text::{Message, message};
 use crate::watch::{NOT_SHARED, Poll, Progress};
 
 const SHOW_EVERY: Duration = Duration::from_millis(50);
@@ -53,10 +54,12 @@ impl Stream<'_> {
             missing: u64::try_from(head.0 - durable.0).unwrap_or_default(),
             behind_since,
             error: progress.error.clone(),
-            not_in_sync: why_not_in_sync(progress, durable).or_else(|| {
-                self.lacks_users(progress)
-                    .then(|| "changed users are being written".to_owned())
-            }),
+            not_in_sync: why_not_in_sync(progress, durable)
+                .map(Message::from)
+                .or_else(|| {
+                    self.lacks_users(progress)
+                        .then(|| message!["changed users are being written"])
+                }),
             is_frozen: progress.is_frozen,
             evidence: format!("the primary is at revision {head}, and the standby holds {durable}"),
             held_bytes: progress.held_bytes,

@@ -6,9 +6,10 @@ use raft::eraftpb::ConfState;
 use super::{Deletion, Holder, LedgerExtent, Numbering, RecordedSource};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision, Term};
+use crate::exit::{Exit, Fatal};
 use crate::pipeline::Span;
 use crate::pipeline::plan::{Update, UpdateOrigin};
-use crate::pipeline::scope::Prefixes;
+use crate::pipeline::scope::{Prefixes, Scope};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -103,6 +104,13 @@ pub enum Basis {
 const OF_ANOTHER_HISTORY: MemberId = MemberId(u64::MAX);
 
 impl Checkpoint {
+    /// # Errors
+    /// If the stored prefixes are not a valid scope for this version.
+    pub fn checked_scope(&self) -> Result<Scope, Fatal> {
+        let scope = Scope::new(self.scope.clone());
+        scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()))
+    }
+
     /// Of a standby that holds nothing of the primary yet, and that was never written. The
     /// ledger is empty, and its digests are made with `digest_key`.
     #[must_use]

@@ -2,15 +2,34 @@
 
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::schema::DEPTH_MAX;
+use crate::text::{Command, Message, ToMessage, message};
 
 /// An entry that is not understood. Always a halt: going on would skip the entry's effect.
 ///
 /// No message holds a value, a name or a secret of the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("decode entry {index}: {problem}")]
+#[error("{}", self.to_message())]
 pub struct EntryError {
     pub index: RaftIndex,
     pub problem: DecodeProblem,
+}
+
+impl ToMessage for EntryError {
+    fn to_message(&self) -> Message {
+        let Self { index, problem } = self;
+        let cause = message!["decode entry {index}: {problem}"];
+        if *problem != DecodeProblem::TooDeep {
+            return cause;
+        }
+        message![
+            cause,
+            ", which etcd-syncer cannot evaluate. Stop this process, save a snapshot of the \
+             primary, install it with ",
+            Command::syncer("replay --snapshot FILE --primary-cluster-id ID"),
+            ", and restart. For etcd 3.4 use resync instead, once the leader has compacted its \
+             raft log past the entry"
+        ]
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,13 +49,7 @@ pub enum DecodeProblem {
         /// The place and kind of the finding, without any content.
         finding: String,
     },
-    #[error(
-        "its transactions are nested more than {} levels deep, which etcd-syncer cannot evaluate. \
-         Stop this process, save a snapshot of the primary, install it with `etcd-syncer replay \
-         --snapshot FILE --primary-cluster-id ID`, and restart. For etcd 3.4 use resync instead, \
-         once the leader has compacted its raft log past the entry",
-        DEPTH_MAX / 2
-    )]
+    #[error("its transactions are nested more than {} levels deep", DEPTH_MAX / 2)]
     TooDeep,
     /// All fields are known, and writing the message again gives another length.
     #[error(

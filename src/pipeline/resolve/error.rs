@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::version::Version;
-use crate::text::Escape as _;
+use crate::text::{Command, Escape as _, Message, ToMessage, message};
 
 /// An entry whose effect is not certain. Always a halt, and the state is as before the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("resolve entry {index} ({kind}): {problem}")]
+#[error("{}", self.to_message())]
 pub struct ResolveError {
     pub index: RaftIndex,
     pub kind: &'static str,
@@ -23,6 +23,24 @@ impl ResolveError {
     #[must_use]
     pub fn is_about_releases(&self) -> bool {
         matches!(self.problem, ResolveProblem::ReleasesDiffer { .. })
+    }
+}
+
+impl ToMessage for ResolveError {
+    fn to_message(&self) -> Message {
+        let (index, kind, problem) = (self.index, self.kind, &self.problem);
+        let cause = message!["resolve entry {index} ({kind}): {problem}"];
+        if !self.is_about_releases() {
+            return cause;
+        }
+        message![
+            cause,
+            "; ",
+            Command::syncer("resync"),
+            " begins again with a snapshot of the primary. If the leader's log still has the \
+             entry, it is sent again: then install a snapshot with ",
+            Command::syncer("replay --snapshot FILE --primary-cluster-id ID")
+        ]
     }
 }
 
@@ -43,10 +61,7 @@ pub enum ResolveProblem {
     )]
     MembersDisagree(&'static str),
     /// An entry that releases apply differently which may have applied it.
-    #[error(
-        "{}; `etcd-syncer resync` begins again with a snapshot of the primary",
-        releases_differ(*.one, *.other)
-    )]
+    #[error("{}", releases_differ(*.one, *.other))]
     ReleasesDiffer { one: Version, other: Version },
     /// An entry whose effect depends on something that is not in the log.
     #[error("{0}; install a snapshot taken after the entry")]

@@ -1,6 +1,7 @@
 //! The differences between releases of etcd in how a committed entry is applied.
 
 use crate::etcd::version::Version;
+use crate::text::{Message, ToMessage};
 
 impl Version {
     /// The last patch release of this minor release whose rules are known; none for a preview.
@@ -157,6 +158,12 @@ impl Rules {
             permission_ties_by_end: since(None, None, None, all),
             unknown_fields_ignored: !version.is_beyond_known(),
         }
+    }
+}
+
+impl ToMessage for UnknownVersion {
+    fn to_message(&self) -> Message {
+        Message::plain(self)
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::check::starting_with;
 use super::text;
 use crate::etcd::range::KeyRange;
+use crate::text::shell_word;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prefixes {
@@ -129,7 +130,7 @@ impl fmt::Display for Prefixes {
             return write!(f, "every key{suffix}");
         }
         let options = options.into_iter();
-        let words = options.map(|(option, value)| format!("--{option}={}", text::quoted(&value)));
+        let words = options.map(|(option, value)| format!("--{option}={}", shell_word(&value)));
         write!(f, "{}{suffix}", words.collect::<Vec<_>>().join(" "))
     }
 }

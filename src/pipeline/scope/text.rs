@@ -45,13 +45,3 @@ pub(super) fn show(key: &[u8]) -> String {
     });
     shown.collect()
 }
-
-/// As one word for a shell.
-pub(super) fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.:@%+=".contains(c);
-    if text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{text}'")
-    }
-}

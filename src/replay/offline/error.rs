@@ -4,6 +4,7 @@ use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::wal;
 use crate::learner::MembershipError;
 use crate::snapshot::{self, FileError};
+use crate::text::{Command, Message, ToMessage, message};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -88,11 +89,7 @@ pub enum RecoveryError {
         second: String,
         index: RaftIndex,
     },
-    #[error(
-        "{dir} has term {theirs} at index {index}, where this stream applied term {ours}: the \
-         primary was restored or rebuilt, or the directory is of another history; if it is the right \
-         one, `etcd-syncer resync` and a replay with its database make the standby its copy"
-    )]
+    #[error("{}", self.to_message())]
     HistoryConflict {
         dir: String,
         index: RaftIndex,
@@ -139,4 +136,25 @@ pub enum RecoveryError {
     NoMembers { dir: String, index: RaftIndex },
     #[error(transparent)]
     Membership(#[from] MembershipError),
+}
+
+impl ToMessage for RecoveryError {
+    fn to_message(&self) -> Message {
+        let Self::HistoryConflict {
+            dir,
+            index,
+            theirs,
+            ours,
+        } = self
+        else {
+            return Message::plain(self);
+        };
+        message![
+            "{dir} has term {theirs} at index {index}, where this stream applied term {ours}: the \
+             primary was restored or rebuilt, or the directory is of another history; if it is the \
+             right one, ",
+            Command::syncer("resync"),
+            " and a replay with its database make the standby its copy"
+        ]
+    }
 }

@@ -42,7 +42,7 @@ pub(in crate::replica) async fn ledger_of<S: Standby>(
     let loaded = load_once(standby, stream, checkpoint, Rules::newest(), wanted).await;
     loaded.map_err(|error| match error {
         LoadError::Standby(failure) => failure.into(),
-        LoadError::Damaged(damaged) => Fatal::new(Exit::CannotResume, damaged),
+        LoadError::Damaged(damaged) => Fatal::new(Exit::CannotResume, damaged.to_string()),
     })
 }
 

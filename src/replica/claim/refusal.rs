@@ -12,6 +12,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::ShownKey;
 use crate::pipeline::scope::{self, Scope};
 use crate::replica::standby::Failure;
+use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 
 /// How a process intends to use a standby.
 #[derive(Clone, Copy, Debug)]
@@ -25,9 +26,9 @@ pub struct Claim<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContactError {
     /// It cannot be reached, or has no quorum; waiting may help.
-    #[error("ask the standby: {0}")]
+    #[error("{}", self.to_message())]
     Unreachable(Failure),
-    #[error("ask the standby: {0}")]
+    #[error("{}", self.to_message())]
     Refused(Failure),
     #[error(
         "primary and standby are the same cluster {0}: --standby-endpoints must name another one"
@@ -85,16 +86,7 @@ pub enum ContactError {
         found: String,
         expected: String,
     },
-    #[error(
-        "stream {other:?} writes to the same keys of the standby ({}) as stream {stream:?} is \
-         to: did you mean `--stream {other}`? If not, give them scopes that do not meet there \
-         (--include-prefix, --exclude-prefix, --rewrite-prefix), or begin each stream from etcd \
-         with --shared. Only if no process runs with \
-         `--stream {other}` any more{}, delete its records: `etcdctl del --prefix -- {}`",
-        range_for_people(.shared),
-        last_wrote(*.time),
-        reserved::stream_prefix(.other)
-    )]
+    #[error("{}", self.to_message())]
     OtherStream {
         stream: String,
         other: String,
@@ -123,12 +115,7 @@ pub enum ContactError {
         why: checkpoint::CheckpointError,
     },
     /// The checkpoint of another stream has a scope that is none.
-    #[error(
-        "read the checkpoint of stream {stream:?}: its scope is none ({why}), so it may write to any \
-         key. Only if no process runs with `--stream {stream}` any more, delete its records: \
-         `etcdctl del --prefix -- {}`",
-        reserved::stream_prefix(.stream)
-    )]
+    #[error("{}", self.to_message())]
     UnreadableScope {
         stream: String,
         why: scope::ScopeError,
@@ -152,6 +139,54 @@ impl ContactError {
             | Self::Unreadable { .. } => Some(Exit::ForeignCheckpoint),
         }
     }
+}
+
+impl ToMessage for ContactError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Unreachable(failure) | Self::Refused(failure) => {
+                message!["ask the standby: ", failure]
+            }
+            Self::OtherStream {
+                stream,
+                other,
+                shared,
+                time,
+            } => {
+                let (keys, time) = (range_for_people(shared), last_wrote(*time));
+                let (delete, name) = (delete_records(other), other.escaped());
+                message![
+                    "stream \"{name}\" writes to the same keys of the standby ({keys}) as stream \
+                     {stream:?} is to: did you mean `--stream {name}`? If not, give them scopes that \
+                     do not meet there (--include-prefix, --exclude-prefix, --rewrite-prefix), or \
+                     begin each stream from etcd with --shared. Only if no process runs with \
+                     `--stream {name}` any more{time}, delete its records: ",
+                    delete
+                ]
+            }
+            Self::UnreadableScope { stream, why } => {
+                let name = stream.escaped();
+                message![
+                    "read the checkpoint of stream \"{name}\": its scope is none ({why}), so it may \
+                     write to any key. Only if no process runs with `--stream {name}` any more, \
+                     delete its records: ",
+                    delete_records(stream)
+                ]
+            }
+            Self::SameCluster(_)
+            | Self::NotEmpty { .. }
+            | Self::Promoted { .. }
+            | Self::TakenAway(_)
+            | Self::OtherPrimary { .. }
+            | Self::OtherScope { .. }
+            | Self::TooManyRanges { .. }
+            | Self::Unreadable { .. } => Message::plain(self),
+        }
+    }
+}
+
+fn delete_records(stream: &str) -> Command {
+    Command::etcdctl(Side::Standby, "del --prefix --").arg(reserved::stream_prefix(stream))
 }
 
 /// The remedy for a checkpoint that cannot be read. Clients may use the cluster that has it, so no

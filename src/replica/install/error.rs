@@ -6,6 +6,7 @@ use crate::pipeline::resolve::ShownKey;
 use crate::replica::standby::Failure;
 use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
+use crate::text::{Command, Message, ToMessage, message};
 
 /// Why a snapshot was not installed. The part already written is in the ledger, so the next
 /// installation goes on from there.
@@ -28,11 +29,7 @@ pub enum InstallError {
         found: RaftIndex,
     },
     /// The primary went back.
-    #[error(
-        "the snapshot is at revision {found}, and the standby holds {held} of this primary already: \
-         the primary was restored from a backup, or lost entries; `etcd-syncer resync` makes the \
-         standby its copy again"
-    )]
+    #[error("{}", self.to_message())]
     Older {
         /// The snapshot's revision.
         found: Revision,
@@ -40,12 +37,7 @@ pub enum InstallError {
         held: Revision,
     },
     /// The primary has rewritten a revision that the standby already holds.
-    #[error(
-        "the snapshot differs in {key} as written at revision {revision} from the standby, which holds the \
-         primary up to revision {held}: the primary was restored from a backup, or old files \
-         were put back; the standby stays as it is, as it may hold the only copy of what was lost; \
-         `etcd-syncer resync` makes it the copy of the new history"
-    )]
+    #[error("{}", self.to_message())]
     Rewritten {
         key: ShownKey,
         revision: Revision,
@@ -87,6 +79,39 @@ impl InstallError {
             | Self::Panicked => Exit::Halted,
         };
         Halt::new(exit, self)
+    }
+}
+
+impl ToMessage for InstallError {
+    fn to_message(&self) -> Message {
+        match self {
+            Self::Older { found, held } => message![
+                "the snapshot is at revision {found}, and the standby holds {held} of this primary \
+                 already: the primary was restored from a backup, or lost entries; ",
+                Command::syncer("resync"),
+                " makes the standby its copy again"
+            ],
+            Self::Rewritten {
+                key,
+                revision,
+                held,
+            } => message![
+                "the snapshot differs in {key} as written at revision {revision} from the standby, \
+                 which holds the primary up to revision {held}: the primary was restored from a \
+                 backup, or old files were put back; the standby stays as it is, as it may hold \
+                 the only copy of what was lost; ",
+                Command::syncer("resync"),
+                " makes it the copy of the new history"
+            ],
+            Self::Write(error) => error.to_message(),
+            Self::Open(_)
+            | Self::Read(_)
+            | Self::Value(_)
+            | Self::Index { .. }
+            | Self::OlderUsers
+            | Self::TooLarge(_)
+            | Self::Panicked => Message::plain(self),
+        }
     }
 }
 

@@ -222,7 +222,7 @@ impl<S: Standby + Leases> Lock<S> {
         match self.standby.revoke(&[self.lease]).await {
             Ok(()) => {}
             // As after every promotion, which removes the stream's user.
-            Err(Failure::Refused(why)) => tracing::debug!(why, "left the lock to expire"),
+            Err(Failure::Refused(why)) => tracing::debug!(why = &*why, "left the lock to expire"),
             Err(failure) => {
                 tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
             }

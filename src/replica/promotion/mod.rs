@@ -29,7 +29,7 @@ use super::standby::{Auth, Failure, Guard, Standby};
 use super::writer::StreamWriter;
 use crate::client::Wait;
 use crate::etcd::ids::MemberId;
-use crate::exit::{Exit, Fatal};
+use crate::exit::Fatal;
 use crate::ledger::checkpoint::{Phase, Promotion, PromotionStep};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
@@ -38,6 +38,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
+use crate::text::Message;
 
 /// A standby that no stream writes any more, and that is not open for clients yet.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ pub struct Promoting<S> {
     /// Stray writes up to here are repaired or reported.
     verified: Option<super::Watermark>,
     /// Why a write waits, if one does.
-    trouble: watch::Receiver<Option<String>>,
+    trouble: watch::Receiver<Option<Message>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -120,8 +121,7 @@ impl<S: Standby> Promoting<S> {
         stream: &str,
         (mut record, guard): (Promotion, Guard),
     ) -> Result<Self, Fatal> {
-        let scope = Scope::new(record.checkpoint.scope.clone())
-            .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let scope = record.checkpoint.checked_scope()?;
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
         let (held, wanted) = (&record.checkpoint, Wanted::Everything);
@@ -198,7 +198,7 @@ impl<S: Standby> Promoting<S> {
     /// The standby has not taken a write for too long.
     fn gives_up(&self) -> WriteError {
         let why = self.trouble.borrow().clone();
-        let why = why.unwrap_or_else(|| "it does not answer".to_owned());
+        let why = why.unwrap_or_else(|| "it does not answer".into());
         let message = format!("nothing was written within {WRITTEN_WITHIN:?}: {why}");
         WriteError::Refused(Failure::Unknown(message))
     }

@@ -1,6 +1,18 @@
 // Commands in messages, each with a button that copies it.
 
 /**
+ * The commands that etcd-syncer suggests now. Other text may come from a key or a name, and is never offered.
+ * @type {Set<string>}
+ */
+const suggested = new Set();
+
+/** @param {string[]} commands The field `commands` of the status. */
+function suggest(commands) {
+  suggested.clear();
+  commands.forEach((command) => suggested.add(command));
+}
+
+/**
  * @param {string} text A message, with code between backticks.
  * @returns {Node[]}
  */
@@ -8,7 +20,7 @@ function withCommands(text) {
   return text.split("`").flatMap((part, place) => {
     if (place % 2 === 0) return [new Text(part)];
     const code = element("code", {}, part);
-    if (!part.startsWith("etcd")) return [code];
+    if (!suggested.has(part)) return [code];
     const button = element("button", { type: "button", class: "copy", "aria-label": `Copy ${part}` }, "Copy");
     button.addEventListener("click", () => copy(button));
     return [code, button];

@@ -159,6 +159,7 @@ function details(status) {
 function show(status) {
   const { state, word, why } = verdict(status);
   const rates = flows(status);
+  suggest(status.commands);
   document.title = `${word} \u2013 ${status.stream} \u2013 etcd-syncer`;
   at("page").setAttribute("aria-busy", "false");
   at("verdict").dataset.state = state;

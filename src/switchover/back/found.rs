@@ -299,8 +299,7 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
                        other writers along: begin a new stream into an empty cluster instead";
         return Err(Fatal::new(Exit::ForeignCheckpoint, message));
     }
-    let scope = Scope::new(was.scope.clone());
-    scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))
+    was.checked_scope()
 }
 
 /// The old primary's state. Its revisions count only if it is unchanged, and if the new one has

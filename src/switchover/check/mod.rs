@@ -34,8 +34,9 @@ use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::{Mode, Scope};
 use crate::replica::standby::shared::Copies;
 use crate::replica::{RecordedState, Wanted, following, known};
-use crate::switchover::known::OTHER_HISTORY;
+use crate::switchover::known::other_history;
 use crate::switchover::survey::must_be_one;
+use crate::text::{Message, message};
 
 #[derive(Clone, Debug)]
 pub struct CheckOptions {
@@ -67,7 +68,7 @@ pub struct CheckReport {
     pub users: Vec<String>,
     /// The differences between the ledger and the primary, in words. Only a new snapshot repairs
     /// them.
-    pub ledger: Vec<String>,
+    pub ledger: Vec<Message>,
     /// Why leases and users were not compared, if so.
     pub not_compared: Option<String>,
     /// The differences before the standby was repaired, if it was.
@@ -151,12 +152,14 @@ impl CheckOptions {
                 };
                 report.leases = state.leases;
                 report.users = texts(state.standby);
-                report.ledger.extend(texts(state.ledger));
+                report
+                    .ledger
+                    .extend(texts(state.ledger).into_iter().map(Message::from));
             }
             // Said already.
             Err(error) if error.exit == Exit::CannotResume => {}
             Err(error) if error.exit == Exit::CannotTell => {
-                report.not_compared = Some(error.message);
+                report.not_compared = Some(error.to_string());
             }
             Err(error) => return Err(error),
         }
@@ -213,10 +216,9 @@ impl<'a> Both<'a> {
         }
         must_be_one(&options.primary, Some(checkpoint.primary)).await?;
         if checkpoint.is_disowned() {
-            report.ledger.push(OTHER_HISTORY.to_owned());
+            report.ledger.push(other_history());
         }
-        let scope = Scope::new(checkpoint.scope)
-            .map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error))?;
+        let scope = checkpoint.checked_scope()?;
         standby.copies = scope.is_shared().then(|| Copies::of(&options.stream));
         let mut both = Self {
             options,
@@ -336,10 +338,11 @@ impl From<Unread> for Fatal {
     fn from(unread: Unread) -> Self {
         match unread {
             Unread::Revision(why) => {
-                let message = format!(
+                let message = message![
                     "cannot read the primary at the revision that the standby holds ({why}). Unless \
-                     the stream or this member is only behind, {OTHER_HISTORY}"
-                );
+                     the stream or this member is only behind, ",
+                    other_history()
+                ];
                 Self::new(Exit::CannotTell, message)
             }
             Unread::Failed(fatal) => fatal,

@@ -15,7 +15,7 @@ pub(crate) struct Running {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
     pub(crate) durable: watch::Sender<RaftIndex>,
-    pub(crate) trouble: watch::Sender<Option<String>>,
+    pub(crate) trouble: watch::Sender<Option<etcd_syncer::text::Message>>,
     pub(crate) view: watch::Receiver<LearnerView>,
     pub(crate) stop: CancellationToken,
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::Result;
+use etcd_syncer::text::{Command, Side};
 
 use super::shape::{self, Shape};
 use crate::fast::sources::sources;
@@ -14,6 +15,8 @@ use crate::fast::sources::sources;
 pub(super) struct Named {
     pub(super) text: String,
     pub(super) shape: Shape,
+    /// Set for a command that the program builds, and completes with connection options.
+    pub(super) built: Option<Command>,
     /// The file.
     pub(super) place: String,
 }
@@ -26,8 +29,13 @@ pub(super) fn commands() -> Result<Vec<Named>> {
         let lines = source.program().into_iter();
         let code: String = lines.flat_map(|(_, line)| [line, "\n"]).collect();
         let texts = literals(&code);
-        let texts = texts.iter().flat_map(|text| in_message(text));
-        named.extend(texts.filter_map(|text| Named::new(text, &place)));
+        let mentioned = texts.iter().flat_map(|(_, text)| in_message(text));
+        named.extend(mentioned.filter_map(|text| Named::new(text, &place)));
+        named.extend(built(&texts).into_iter().filter_map(|command| {
+            let named = Named::new(command.to_string(), &place)?;
+            let built = Some(command);
+            Some(Named { built, ..named })
+        }));
     }
     for (place, page) in pages()? {
         let texts = on_page(&page).into_iter();
@@ -42,13 +50,9 @@ impl Named {
         Some(Self {
             shape: Shape::of(&text)?,
             text,
+            built: None,
             place: place.to_owned(),
         })
-    }
-
-    /// Whether it is in a message of the program.
-    pub(super) fn is_printed(&self) -> bool {
-        self.place.starts_with("src")
     }
 }
 
@@ -58,8 +62,32 @@ impl fmt::Display for Named {
     }
 }
 
-/// The string literals of Rust code, unescaped.
-fn literals(code: &str) -> Vec<String> {
+/// The commands that code builds, with the options that it adds by name.
+fn built(literals: &[(&str, String)]) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (before, text) in literals {
+        let (before, words) = (before.trim_end(), &*text.clone().leak());
+        let call = before.rsplit_once('(').map_or(before, |(call, _)| call);
+        if before.ends_with("Command::syncer(") {
+            commands.push(Command::syncer(words));
+        } else if before.ends_with("Command::etcdutl(") {
+            commands.push(Command::etcdutl(words));
+        } else if call.ends_with("etcdctl") {
+            // The tests have one cluster for both sides.
+            commands.push(Command::etcdctl(Side::Standby, words));
+        } else if before.ends_with("\"etcdctl\",") {
+            commands.push(Command::add_learner());
+        } else if before.ends_with(".option(")
+            && let Some(last) = commands.pop()
+        {
+            commands.push(last.option(words, "VALUE"));
+        }
+    }
+    commands
+}
+
+/// The string literals of Rust code, unescaped, each with the code of its line before it.
+fn literals(code: &str) -> Vec<(&str, String)> {
     let mut literals = Vec::new();
     let mut rest = code;
     while let Some(at) = rest.find(['"', '\'', '/']) {
@@ -71,7 +99,9 @@ fn literals(code: &str) -> Vec<String> {
             "'" if after.starts_with("\\") => &after[2..],
             "\"" => {
                 let (literal, after) = literal(after);
-                literals.push(literal);
+                let before = &code[..code.len() - rest.len() + at];
+                let line = before.trim_end().rsplit('\n').next().unwrap_or(before);
+                literals.push((line, literal));
                 after
             }
             _ => after,
@@ -181,11 +211,19 @@ fn commands_are_found_in_every_form() {
                 const E: &str = \"\\\nExample:\\n  etcd-syncer run \\\\\n    --config=x\";\n";
     let found: Vec<String> = literals(code)
         .iter()
-        .flat_map(|text| in_message(text))
+        .flat_map(|(_, text)| in_message(text))
         .collect();
     assert_eq!(
         found,
         ["etcdctl alarm disarm", "etcd-syncer run --config=x"]
+    );
+
+    let code = "f(Command::etcdctl(side, \"member remove\").arg(\"x\"));\n\
+                Command::syncer(\n\"detach\")\n.option(\"member\", id)";
+    let found = built(&literals(code));
+    assert_eq!(
+        Vec::from_iter(found.iter().map(Command::to_string)),
+        ["etcdctl member remove", "etcd-syncer detach --member=VALUE"]
     );
 
     let page = "Run `etcdctl member\nlist`:\n\n   ```sh\n   bin/etcd-syncer run \\\n     --config x\n   \

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions, GetOptions};
-use etcd_syncer::etcd::commands::{Commands, Reached};
+use etcd_syncer::etcd::commands::{Connections, Reached};
 use etcd_syncer::pipeline::reserved::{checkpoint_key, stream_prefix};
 use serde_json::Value;
 
@@ -60,7 +60,12 @@ impl<'a> Scene<'a> {
             user: user.map(str::to_owned),
             ..Reached::default()
         };
-        self.operator.commands = Commands::new(&reached, &reached, "s", URL);
+        self.operator.connections = Connections {
+            standby: reached.clone(),
+            primary: reached,
+            stream: "s".to_owned(),
+            peer_urls: URL.to_owned(),
+        };
     }
 
     async fn run(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
@@ -82,8 +87,9 @@ impl<'a> Scene<'a> {
 
         let (record, records) = (checkpoint_key("s"), stream_prefix("s"));
         self.client.put(record.as_ref(), "", None).await?;
-        let delete = "etcdctl del --prefix -- {}";
-        self.run(delete, &[("{}", &records)]).await?;
+        let prefix = format!("--prefix -- {records}");
+        self.run("etcdctl del --prefix --", &[("--prefix --", &prefix)])
+            .await?;
         let left = GetOptions::new().with_from_key();
         let left = self.client.get("\0", Some(left)).await?;
         ensure!(left.count() == 1, "{left:?}");
@@ -233,11 +239,12 @@ impl Scene<'_> {
         self.print_for(Some("syncer"));
         self.run("etcdctl member add --learner", &[]).await?;
         let (id, _) = self.learner().await?;
-        self.run("etcdctl member remove {us}", &[("{us}", &id)])
+        let remove = format!("remove {id}");
+        self.run("etcdctl member remove", &[("remove", &remove)])
             .await?;
         self.clear_alarm().await?;
-        let grant = "etcdctl user grant-role {} root";
-        self.run(grant, &[("{}", "syncer")]).await?;
+        let grant = ("grant-role", "grant-role syncer root");
+        self.run("etcdctl user grant-role", &[grant]).await?;
         let syncer = self.client.user_get("syncer").await?;
         ensure!(syncer.roles() == ["root", "syncer"], "{syncer:?}");
         self.client.user_revoke_role("syncer", "root").await?;

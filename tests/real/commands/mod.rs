@@ -9,7 +9,7 @@ mod syncer;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer::etcd::commands::Commands;
+use etcd_syncer::etcd::commands::Connections;
 
 use collect::Named;
 use shape::Shape;
@@ -21,7 +21,7 @@ struct Operator<'a> {
     named: &'a [Named],
     terminal: Terminal,
     /// Completes those of messages with endpoints and logins.
-    commands: Commands,
+    connections: Connections,
     /// Typed when a command asks.
     answers: String,
     covered: BTreeSet<Shape>,
@@ -32,7 +32,7 @@ impl<'a> Operator<'a> {
         Ok(Self {
             named,
             terminal: Terminal::new(binaries)?,
-            commands: Commands::default(),
+            connections: Connections::default(),
             // etcdctl asks for a password, and twice for a new one.
             answers: format!("{answer}\n").repeat(3),
             covered: BTreeSet::new(),
@@ -48,15 +48,13 @@ impl<'a> Operator<'a> {
 
     /// The command line for a command of a message or a page.
     fn command(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
-        let named = self.named.iter().find(|named| named.text == text);
+        let same = self.named.iter().filter(|named| named.text == text);
+        let named = same.max_by_key(|named| named.built.is_some());
         let named = named.with_context(|| format!("no message and no page has {text:?}"))?;
         self.covered.insert(named.shape.clone());
-        let mut command = match named.is_printed() {
-            true => self
-                .commands
-                .complete(&format!("`{text}`"))
-                .replace('`', ""),
-            false => text.to_owned(),
+        let mut command = match named.built.clone() {
+            Some(built) => self.connections.connect(built).to_string(),
+            None => text.to_owned(),
         };
         for (word, value) in values {
             ensure!(command.contains(word), "no {word:?} in {command:?}");

@@ -226,7 +226,7 @@ async fn is_told_late(version: Version) -> Result<()> {
     let mut learning = us.learn(beginning(), inbox);
     let snapshot = learning.snapshot().await?;
     let trouble = &learning.running.trouble;
-    trouble.send_replace(Some("it takes nothing".to_owned()));
+    trouble.send_replace(Some("it takes nothing".into()));
     let stats = us.transport.stats();
     eventually("the request is cut", SOON, async || {
         ensure!(stats.snapshots_cancelled.value() == 1);

@@ -15,6 +15,7 @@ use crate::etcd::session::{Connection, LoginOutcome};
 use crate::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use crate::pipeline::resolve::Permission;
 use crate::replica::standby::{Auth, Failure, Standby as _};
+use crate::text::{Command, Side, message};
 
 /// A request that answers with nothing to read.
 type Done = etcdpb::AuthDone;
@@ -168,10 +169,12 @@ const PRESUMPTIONS: [&str; 3] = [
 
 /// Interprets etcd's response to a change.
 fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> {
-    let Err(Failure::Refused(text) | Failure::NotApplied(text) | Failure::Unknown(text)) = &answer
+    let Err(failure @ (Failure::Refused(_) | Failure::NotApplied(_) | Failure::Unknown(_))) =
+        &answer
     else {
         return answer;
     };
+    let text = failure.reason();
     let says = |part: &&str| text.contains(*part);
     // A role or a user that is not there cannot be given anything.
     let presumes = match call {
@@ -188,7 +191,7 @@ fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> 
         | AuthCall::RevokePermission { .. } => false,
     };
     if presumes || PRESUMPTIONS.iter().any(says) {
-        return Err(Failure::NotApplied(text.clone()));
+        return Err(Failure::NotApplied(text.to_owned()));
     }
     if DONE_ALREADY.iter().any(says) {
         return Ok(());
@@ -339,7 +342,7 @@ impl Etcd {
             NewPassword::Hash(hash) => (String::new(), base64::encode(hash.expose())),
         };
         if password.is_empty() && hashed_password.is_empty() {
-            return Err(Failure::Refused("an empty password".to_owned()));
+            return Err(Failure::Refused("an empty password".into()));
         }
         Ok(etcdpb::AuthUserChangePasswordRequest {
             name: name.to_owned(),
@@ -351,7 +354,7 @@ impl Etcd {
     fn our_password(&self) -> Result<String, Failure> {
         let credentials = self.cluster.session().credentials();
         let credentials =
-            credentials.ok_or_else(|| Failure::Refused("no password of our own".to_owned()))?;
+            credentials.ok_or_else(|| Failure::Refused("no password of our own".into()))?;
         text(credentials.password.expose())
     }
 
@@ -367,10 +370,12 @@ impl Etcd {
             None => self.users().await.map(drop),
         };
         match proof {
-            Err(Failure::Refused(what)) => Err(Failure::Refused(format!(
-                "auth was enabled there, as on the primary, and now {what}; log in as root with the \
-                 primary's password and correct that, or `etcdctl auth disable`"
-            ))),
+            Err(Failure::Refused(what)) => Err(Failure::Refused(message![
+                "auth was enabled there, as on the primary, and now ",
+                what,
+                "; log in as root with the primary's password and correct that, or ",
+                Command::etcdctl(Side::Standby, "auth disable")
+            ])),
             other => other,
         }
     }
@@ -389,7 +394,7 @@ fn grant(role: &str, permission: &Permission) -> etcdpb::AuthRoleGrantPermission
 
 fn text(password: &Bytes) -> Result<String, Failure> {
     String::from_utf8(password.to_vec())
-        .map_err(|_| Failure::Refused("a password that is no text".to_owned()))
+        .map_err(|_| Failure::Refused("a password that is no text".into()))
 }
 
 /// 256 bits, below the 72 bytes that etcd takes.

@@ -2,8 +2,7 @@
 //! messages. Pure.
 //!
 //! The result has no control character, so it cannot forge a log line or move a terminal's cursor.
-//! It has no backtick either: messages put commands between backticks, and those are completed
-//! with real endpoints and offered for copying.
+//! It has no backtick either, so that a reader cannot mistake a name for a suggested command.
 
 use std::fmt::Write as _;
 
@@ -30,6 +29,21 @@ impl Escape for str {
     }
 }
 
+/// For text that may be escaped already, or is meant to be read as it is, such as the output of a
+/// program: only characters that control a terminal are escaped.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let shown = text.chars().map(|c| match is_invisible(c) && c != '\t' {
+        true => c.escape_debug().to_string(),
+        false => c.to_string(),
+    });
+    shown.collect()
+}
+
+fn is_invisible(c: char) -> bool {
+    c.escape_debug().len() > 1 && !"\\'\"".contains(c)
+}
+
 /// One argument of a printed command, quoted so that a shell passes it on unchanged.
 #[must_use]
 pub fn shell_word(word: &str) -> String {
@@ -37,8 +51,7 @@ pub fn shell_word(word: &str) -> String {
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    let is_visible = |c: char| c != '`' && (c.escape_debug().len() == 1 || "\\'\"".contains(c));
-    if word.chars().all(is_visible) {
+    if !word.contains(|c| c == '`' || is_invisible(c)) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     // The quoting of POSIX.1-2024, bash and zsh that can express any byte.
@@ -79,6 +92,7 @@ mod tests {
             }
         }
         assert_eq!("schlüssel `a'".in_quotes(), r#""schlüssel \x60a'""#);
+        assert_eq!(printable("ü\t\\x60 \"\u{1b}\n"), "ü\t\\x60 \"\\u{1b}\\n");
         assert_eq!(b"\xff`\n".escaped(), r"\xff\x60\n");
     }
 

@@ -1,0 +1,156 @@
+//! A command that a message suggests: a program and its arguments, quoted when printed. Pure.
+
+use std::fmt;
+
+use itertools::Itertools as _;
+
+use super::escape::shell_word;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Primary,
+    Standby,
+}
+
+/// The connection options that a command still needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// etcdctl's options for one cluster.
+    Cluster(Side),
+    /// The same for the primary, and the name and peer URLs of the learner.
+    NewLearner,
+    /// The `--primary-*` options.
+    Primary,
+    /// The `--standby-*` options and `--stream`.
+    Stream,
+    /// Both of the above.
+    StreamAndPrimary,
+}
+
+/// The constructors take literals, which are split at spaces. Every other value goes through
+/// [`Self::arg`] or [`Self::option`], and stays one argument.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    program: &'static str,
+    args: Vec<String>,
+    target: Option<Target>,
+}
+
+impl Command {
+    fn new(program: &'static str, words: &'static str, target: Option<Target>) -> Self {
+        Self {
+            program,
+            args: words.split(' ').map(str::to_owned).collect(),
+            target,
+        }
+    }
+
+    #[must_use]
+    pub fn etcdctl(side: Side, words: &'static str) -> Self {
+        Self::new("etcdctl", words, Some(Target::Cluster(side)))
+    }
+
+    #[must_use]
+    pub fn etcdutl(words: &'static str) -> Self {
+        Self::new("etcdutl", words, None)
+    }
+
+    /// Adds this stream's learner to the primary.
+    #[must_use]
+    pub fn add_learner() -> Self {
+        Self::new("etcdctl", "member add --learner", Some(Target::NewLearner))
+    }
+
+    #[must_use]
+    pub fn syncer(words: &'static str) -> Self {
+        let target = match words.split(' ').next() {
+            Some("detach" | "seed") => Some(Target::Primary),
+            Some("allow-deletions" | "replay" | "resync") => Some(Target::Stream),
+            Some("check" | "promote" | "switch") => Some(Target::StreamAndPrimary),
+            _ => None,
+        };
+        Self::new("etcd-syncer", words, target)
+    }
+
+    #[must_use]
+    pub fn arg(mut self, value: impl ToString) -> Self {
+        self.args.push(value.to_string());
+        self
+    }
+
+    /// Appends `--name=value`.
+    #[must_use]
+    pub fn option(self, name: &'static str, value: impl fmt::Display) -> Self {
+        self.arg(format!("--{name}={value}"))
+    }
+
+    /// Appends arguments that come from outside, after `--` if one could be read as an option.
+    #[must_use]
+    pub fn names<const N: usize>(mut self, names: [&str; N]) -> Self {
+        if names.iter().any(|name| name.starts_with('-')) {
+            self.args.push("--".to_owned());
+        }
+        self.args.extend(names.map(str::to_owned));
+        self
+    }
+
+    /// None if the command is complete.
+    #[must_use]
+    pub fn target(&self) -> Option<Target> {
+        self.target
+    }
+
+    /// Completes the command with the options that its target stands for.
+    #[must_use]
+    pub fn connected(mut self, options: Vec<String>) -> Self {
+        let at = match self.target.take() {
+            Some(Target::Cluster(_) | Target::NewLearner) => 0,
+            Some(Target::Primary | Target::Stream | Target::StreamAndPrimary) | None => {
+                self.args.len()
+            }
+        };
+        self.args.splice(at..at, options);
+        self
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let args = self.args.iter().map(|arg| quoted(arg));
+        write!(f, "{} {}", self.program, args.format(" "))
+    }
+}
+
+impl serde::Serialize for Command {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// Quotes only the value of an option, which is easier to read.
+fn quoted(arg: &str) -> String {
+    match arg.split_once('=').filter(|_| arg.starts_with("--")) {
+        Some((name, value)) => format!("{}={}", shell_word(name), shell_word(value)),
+        None => shell_word(arg),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_passes_each_value_as_one_argument() {
+        for value in ["", "a b", "--x; touch y=$(z)", "`it's`\n\u{1b}", "-h"] {
+            let command = Command::syncer("dump").option("file", value).names([value]);
+            let script = format!("etcd-syncer() {{ printf '<%s>' \"$@\"; }}; {command}");
+            let mut shell = std::process::Command::new("bash");
+            let printed = shell.args(["-c", &script]).output().unwrap().stdout;
+            let separator = if value.starts_with('-') { "<-->" } else { "" };
+            assert_eq!(
+                String::from_utf8_lossy(&printed),
+                format!("<dump><--file={value}>{separator}<{value}>")
+            );
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! A message for an operator, with the commands that it suggests. Pure.
+
+use std::fmt;
+use std::ops::{Deref, Range};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::command::Command;
+
+/// Joins format strings and values of [`ToMessage`]:
+/// `message!["entry {index} is lost: run ", Command::syncer("resync")]`.
+///
+/// A message or an error inside a format string becomes plain text, so pass it as a value.
+macro_rules! message {
+    (@into $message:ident;) => {};
+    (@into $message:ident; $text:literal $(, $($rest:tt)*)?) => {
+        $message.push(&format_args!($text));
+        $crate::text::message!(@into $message; $($($rest)*)?);
+    };
+    (@into $message:ident; $value:expr $(, $($rest:tt)*)?) => {
+        $message.push(&$value);
+        $crate::text::message!(@into $message; $($($rest)*)?);
+    };
+    ($($parts:tt)*) => {{
+        let mut message = $crate::text::Message::default();
+        $crate::text::message!(@into message; $($parts)*);
+        message
+    }};
+}
+pub(crate) use message;
+
+/// Printed and serialized as its text, in which each command stands between backticks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Message {
+    text: String,
+    /// In order, each with its place in the text.
+    commands: Vec<(Range<usize>, Command)>,
+}
+
+/// Implemented by every error that suggests a command, or wraps such an error. Its `Display`
+/// prints the same message for those variants.
+pub trait ToMessage {
+    fn to_message(&self) -> Message;
+}
+
+impl Message {
+    /// A message without commands.
+    pub fn plain(text: impl ToString) -> Self {
+        Self {
+            text: text.to_string(),
+            commands: Vec::new(),
+        }
+    }
+
+    pub fn push(&mut self, more: &(impl ToMessage + ?Sized)) {
+        let (more, offset) = (more.to_message(), self.text.len());
+        let moved = more.commands.into_iter();
+        let moved = moved.map(|(at, command)| (at.start + offset..at.end + offset, command));
+        self.commands.extend(moved);
+        self.text += &more.text;
+    }
+
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().map(|(_, command)| command)
+    }
+
+    #[must_use]
+    pub fn map_commands(&self, change: impl Fn(Command) -> Command) -> Self {
+        let (mut changed, mut copied) = (Self::default(), 0);
+        for (at, command) in &self.commands {
+            changed.push(&self.text[copied..at.start]);
+            changed.push(&change(command.clone()));
+            copied = at.end;
+        }
+        changed.push(&self.text[copied..]);
+        changed
+    }
+}
+
+impl Deref for Message {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.text)
+    }
+}
+
+impl From<String> for Message {
+    fn from(text: String) -> Self {
+        Self::plain(text)
+    }
+}
+
+impl From<&str> for Message {
+    fn from(text: &str) -> Self {
+        Self::plain(text)
+    }
+}
+
+impl Serialize for Message {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
+/// Text that another process sent has no commands of ours.
+impl<'de> Deserialize<'de> for Message {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(Self::from)
+    }
+}
+
+impl ToMessage for Message {
+    fn to_message(&self) -> Message {
+        self.clone()
+    }
+}
+
+impl ToMessage for Command {
+    fn to_message(&self) -> Message {
+        let text = format!("`{self}`");
+        let commands = vec![(0..text.len(), self.clone())];
+        Message { text, commands }
+    }
+}
+
+impl ToMessage for str {
+    fn to_message(&self) -> Message {
+        Message::plain(self)
+    }
+}
+
+impl ToMessage for String {
+    fn to_message(&self) -> Message {
+        Message::plain(self)
+    }
+}
+
+impl ToMessage for fmt::Arguments<'_> {
+    fn to_message(&self) -> Message {
+        Message::plain(self)
+    }
+}
+
+impl<T: ToMessage + ?Sized> ToMessage for &T {
+    fn to_message(&self) -> Message {
+        (**self).to_message()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commands_are_changed_and_listed() {
+        let key = "`etcd-syncer resync`";
+        let inner = message!["schlüssel {key}: run ", Command::syncer("resync")];
+        let outer = message!["halted: ", inner, ", or ", Command::syncer("promote"), "."];
+        let changed = outer.map_commands(|command| command.option("stream", "a b"));
+        assert_eq!(
+            &*changed,
+            "halted: schlüssel `etcd-syncer resync`: run `etcd-syncer resync --stream='a b'`, or \
+             `etcd-syncer promote --stream='a b'`."
+        );
+        assert_eq!(changed.commands().count(), 2);
+        let json = serde_json::to_string(&changed).unwrap();
+        let received: Message = serde_json::from_str(&json).unwrap();
+        assert_eq!((&*received, received.commands().count()), (&*changed, 0));
+    }
+}
