@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_client::{AlarmAction, AlarmType};
 
-use crate::client::{Cluster, alarm_of};
+use crate::client::Cluster;
 use crate::etcd::ids::MemberId;
 use crate::etcd::version::Version;
 use crate::exit::Fatal;
@@ -61,14 +61,20 @@ pub fn can_thaw(version: &str) -> bool {
     Version::parse(version).is_none_or(|version| version.line() < (3, 6))
 }
 
-/// True if a cluster with these alarms changes no key. For `can_thaw`, see [`can_thaw`].
+/// The members whose alarms keep a cluster from changing any key. For `can_thaw`, see [`can_thaw`].
 #[must_use]
-pub fn refuses_writes(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> bool {
-    let mut corrupt = alarms
+pub fn stopped_by(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
+    // An alarm that etcd has raised is effective by itself on every version.
+    let is_effective = |member: &MemberId| {
+        !can_thaw || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
+    };
+    let corrupt = alarms
         .iter()
         .filter(|(_, kind)| *kind == AlarmType::Corrupt);
-    corrupt.any(|(member, _)| !can_thaw || !freeze::is_member(*member))
-        || !frozen_by(alarms).is_empty()
+    corrupt
+        .map(|(member, _)| *member)
+        .filter(is_effective)
+        .collect()
 }
 
 /// The members of switch-overs with both alarms: up to 3.5 it takes writes once one is cleared.
@@ -83,17 +89,6 @@ fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let members = alarms.iter().map(|(member, _)| *member);
     let members: BTreeSet<_> = members.filter(|id| freeze::is_member(*id)).collect();
     members.into_iter().collect()
-}
-
-/// Whose alarms keep a member from taking writes, by the errors that it names each alarm among.
-pub(super) fn stopped_by(errors: &[String]) -> Vec<MemberId> {
-    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
-    // One that etcd has raised stands alone.
-    let damaged = alarms
-        .iter()
-        .filter(|(member, kind)| *kind == AlarmType::Corrupt && !freeze::is_member(*member));
-    let damaged = damaged.map(|(member, _)| *member);
-    damaged.chain(frozen_by(&alarms)).collect()
 }
 
 #[cfg(test)]
@@ -129,25 +124,8 @@ mod tests {
             (vec![(one, no_space)], false, false),
             (vec![(MemberId(7), corrupt)], true, true),
         ] {
-            let found = [true, false].map(|can_thaw| refuses_writes(&alarms, can_thaw));
+            let found = [true, false].map(|can_thaw| !stopped_by(&alarms, can_thaw).is_empty());
             assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
-        }
-    }
-
-    #[test]
-    fn a_member_says_whether_it_takes_writes() {
-        let ours = freeze::member(ClusterId(1), "s", 1);
-        let [no_space, corrupt] =
-            ["NOSPACE", "CORRUPT"].map(|kind| format!("memberID:{} alarm:{kind} ", ours.0));
-        let damage = "memberID:7  alarm:CORRUPT".to_owned();
-        for (errors, expected) in [
-            (vec![no_space.clone(), corrupt.clone()], true),
-            (vec![corrupt], false),
-            (vec![no_space, "etcdserver: no leader".to_owned()], false),
-            (vec![damage], true),
-            (vec![], false),
-        ] {
-            assert_eq!(!stopped_by(&errors).is_empty(), expected, "{errors:?}");
         }
     }
 }

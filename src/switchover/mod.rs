@@ -44,7 +44,7 @@ pub use clusters::{Clusters, Handover, Remains, replay_unfinished};
 pub use drill::drill;
 pub use fetch::fetch_target;
 pub use forget::{check_forget, forget};
-pub use frozen::{can_thaw, refuses_writes};
+pub use frozen::{can_thaw, stopped_by};
 pub use hold::hold_leases;
 pub use hook::HookReport;
 pub use known::Assessment;

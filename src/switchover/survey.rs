@@ -11,8 +11,8 @@ use std::time::Duration;
 use etcd_client::GetOptions;
 use futures_util::future;
 
-use super::frozen::stopped_by;
-use crate::client::{Cluster, Failure, Members, Role};
+use super::frozen::{can_thaw, stopped_by};
+use crate::client::{Cluster, Failure, Members, Role, alarm_of};
 use crate::config::Client;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use crate::exit::{Exit, Fatal};
@@ -233,8 +233,14 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         revision: header.revision(),
         version: answer.version().to_owned(),
         database_bytes: answer.db_size(),
-        frozen_by: stopped_by(answer.errors()),
+        frozen_by: stopped_by_errors(answer.errors(), answer.version()),
     }))
+}
+
+/// A member's status lists the alarms among its errors.
+fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
+    let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
+    stopped_by(&alarms, can_thaw(version))
 }
 
 async fn has_quorum(member: &Cluster) -> bool {
@@ -256,6 +262,26 @@ mod tests {
 
     const FROZEN: [&str; 2] = ["NOSPACE", "CORRUPT"];
 
+    #[test]
+    fn the_errors_of_a_member_show_whether_it_accepts_writes() {
+        let ours = freeze::member(ClusterId(1), "s", 1);
+        let [no_space, corrupt] = FROZEN.map(|kind| format!("memberID:{} alarm:{kind} ", ours.0));
+        let damage = "memberID:7  alarm:CORRUPT".to_owned();
+        for (errors, is_stopped) in [
+            (vec![no_space.clone(), corrupt.clone()], [true, true]),
+            (vec![corrupt], [false, true]),
+            (
+                vec![no_space, "etcdserver: no leader".to_owned()],
+                [false, false],
+            ),
+            (vec![damage], [true, true]),
+            (vec![], [false, false]),
+        ] {
+            let found = ["3.5.36", "3.6.17"].map(|it| !stopped_by_errors(&errors, it).is_empty());
+            assert_eq!(found, is_stopped, "{errors:?}");
+        }
+    }
+
     fn answer(
         index: u64,
         member: MemberId,
@@ -270,7 +296,7 @@ mod tests {
             revision: 1,
             version: String::new(),
             database_bytes: 0,
-            frozen_by: stopped_by(&errors.collect::<Vec<_>>()),
+            frozen_by: stopped_by_errors(&errors.collect::<Vec<_>>(), "3.5.36"),
         };
         let answer = SurveyAnswer {
             status: Some(status),

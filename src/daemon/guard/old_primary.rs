@@ -18,7 +18,7 @@ use crate::pipeline::reserved;
 use crate::replica::Signal;
 use crate::replica::standby::Etcd;
 use crate::status::OldPrimaryState;
-use crate::switchover::{can_thaw, refuses_writes};
+use crate::switchover::{can_thaw, stopped_by};
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
@@ -82,7 +82,7 @@ async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe,
     let can_thaw = can_thaw(status.version());
     Ok(Probe {
         member: number,
-        is_frozen: refuses_writes(&alarms, can_thaw),
+        is_frozen: !stopped_by(&alarms, can_thaw).is_empty(),
         can_thaw,
         revision: header.revision(),
     })
@@ -142,7 +142,7 @@ async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<S
         && old
             .alarms()
             .await
-            .is_ok_and(|it| refuses_writes(&it, can_thaw))
+            .is_ok_and(|it| !stopped_by(&it, can_thaw).is_empty())
     {
         return (Finding::Frozen { can_thaw }, None);
     }
