@@ -66,6 +66,9 @@ pub struct ReplayOptions {
     pub dump_state: Option<PathBuf>,
 }
 
+const NAMESPACE: &str = ". If the watch went through grpc-proxy --namespace, DO NOT DO THAT: these \
+                         files have the keys of all tenants. Continue without them";
+
 /// After an error the standby is at its checkpoint, and the same command continues from there.
 pub async fn run(
     standby: Etcd,
@@ -89,11 +92,15 @@ pub async fn run(
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
+        let is_watched = replica.checkpoint().is_watched();
         let installing = Box::pin(replica.install(target, rules));
         let done = stop.run_until_cancelled(installing).await;
         done.ok_or_else(stopped)?.map_err(|error| {
-            let halt = error.halt();
-            Fatal::new(halt.exit, halt.reason)
+            let fatal = Fatal::new(error.halt().exit, &error);
+            match is_watched && error.is_new_history() {
+                true => fatal.followed_by(NAMESPACE),
+                false => fatal,
+            }
         })?;
     }
     replica.until(options.until_revision);

@@ -180,3 +180,30 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     assert_eq!(names(&standby).await?, ["b"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<()> {
+    // Without keys of its own, the tenant's standby has nothing that could differ.
+    for tenant_keys in [&["a"][..], &[]] {
+        let (mut primary, standby) = clusters(Version::V3_6).await?;
+        let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
+        let (mut all, mut tenant) = (primary.client().await?, connect(&[&proxy.url]).await?);
+        for key in tenant_keys {
+            tenant.put(*key, "", None).await?;
+        }
+        all.put("theirs/secret", "", None).await?;
+        let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
+        wait_in_sync(&mut syncer, &primary).await?;
+        syncer.kill()?;
+        all.put("theirs/secret", "", None).await?;
+        tenant.put("b", "", None).await?;
+        // A snapshot commits the database.
+        all.snapshot().await?.message().await?;
+        primary.kill(0)?;
+        let directory = format!("--data-dir={}", primary.data_dir(0)?.display());
+        let (is_done, text) = said("promote", &standby, &["--yes", &directory]).await?;
+        ensure!(!is_done && text.contains("--namespace"), "{text}");
+        assert_eq!(names(&standby).await?, tenant_keys);
+    }
+    Ok(())
+}
