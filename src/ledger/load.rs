@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use super::part;
 use super::record::{self, Kind, RecordError};
 use super::roll::Ledger;
+use super::{group, part};
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
+use crate::pipeline::resolve::{Change, Position, PrimaryState, ResolverSettings};
 
 /// Why a ledger cannot be used. The remedy is to install a snapshot of the primary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +35,7 @@ pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRang
     Ok(change.deletes.iter().cloned().collect())
 }
 
-/// Reads the records in the order of their keys: first the base, then the journals.
+/// Reads the records in order: first the base, then the journals, then a group.
 #[derive(Debug)]
 pub struct Loader {
     ledger: Ledger,
@@ -43,6 +43,8 @@ pub struct Loader {
     /// The numbers of the next chunk and the next journal.
     chunks: u32,
     journals: u64,
+    /// The group is still to be read.
+    needs_group: bool,
     /// Keys without a lease are left out.
     only_leased: bool,
 }
@@ -60,6 +62,7 @@ impl Loader {
             state: PrimaryState::new(settings, position),
             chunks: 0,
             journals: place.first_journal,
+            needs_group: place.grouped > 0,
             ledger: Ledger::found(stream, place),
             only_leased: false,
         }
@@ -85,8 +88,11 @@ impl Loader {
                 self.chunks,
             ));
         }
-        let is_left = self.journals < place.next_journal;
-        is_left.then(|| reserved::ledger_journal(stream, self.journals))
+        if self.journals < place.next_journal {
+            return Some(reserved::ledger_journal(stream, self.journals));
+        }
+        let group = || reserved::ledger_group(stream, place.next_journal);
+        self.needs_group.then(group)
     }
 
     /// Applies the record that lies under `key`.
@@ -95,25 +101,8 @@ impl Loader {
         if expected.as_ref() != Some(key) {
             return Err(Damaged::Missing(expected.unwrap_or_default()));
         }
-        let bytes = u64::try_from(record.len()).unwrap_or(u64::MAX);
-        let kind = if self.chunks < self.ledger.place().base_chunks {
-            let number = u64::from(self.chunks);
-            self.chunks += 1;
-            self.ledger.base_bytes += bytes;
-            let generation = self.ledger.place().generation;
-            Kind::Chunk { generation, number }
-        } else {
-            let number = self.journals;
-            self.journals += 1;
-            self.ledger.journal_bytes += bytes;
-            Kind::Journal { number }
-        };
-        let change = record::open(kind, record).and_then(|body| part::decode(&body));
-        let (mut change, not_carried) =
-            change.map_err(|error| Damaged::Record(key.clone(), error))?;
-        if let Some(users) = not_carried {
-            self.ledger.not_carried = users;
-        }
+        let change = self.decode(record);
+        let mut change = change.map_err(|error| Damaged::Record(key.clone(), error))?;
         if self.only_leased {
             let others = change
                 .puts
@@ -125,6 +114,32 @@ impl Loader {
         }
         self.state.apply(&change);
         Ok(())
+    }
+
+    fn decode(&mut self, record: &[u8]) -> Result<Change, RecordError> {
+        let (place, bytes) = (self.ledger.place().clone(), record.len() as u64);
+        let kind = if self.chunks < place.base_chunks {
+            let (generation, number) = (place.generation, u64::from(self.chunks));
+            self.chunks += 1;
+            self.ledger.base_bytes += bytes;
+            Kind::Chunk { generation, number }
+        } else if self.journals < place.next_journal {
+            let number = self.journals;
+            self.journals += 1;
+            self.ledger.journal_bytes += bytes;
+            Kind::Journal { number }
+        } else {
+            let number = place.next_journal;
+            let body = record::open(Kind::Group { number }, record)?;
+            self.ledger.grouped = group::merged(&body, place.grouped)?;
+            self.needs_group = false;
+            return Ok(self.ledger.grouped.clone());
+        };
+        let (change, not_carried) = part::decode(&record::open(kind, record)?)?;
+        if let Some(users) = not_carried {
+            self.ledger.not_carried = users;
+        }
+        Ok(change)
     }
 
     /// The state, and the ledger to go on with.

@@ -4,6 +4,7 @@
 //! ```text
 //! base:     chunk 0, chunk 1, .. chunk n       the state, piece by piece
 //! journals: first, .., next - 1                each batch's changes, written with the batch
+//! group:    change 1, .., change k             only in the middle of ordered writes
 //! ```
 //!
 //! Chunks and journals are records of one form, a [`Change`]: applying all chunks and then all
@@ -22,6 +23,7 @@
 
 pub mod checkpoint;
 mod count;
+mod group;
 mod keys;
 mod load;
 mod part;
@@ -36,6 +38,7 @@ mod tests;
 #[cfg(doc)]
 use crate::pipeline::resolve::Change;
 
+pub use group::Group;
 pub use load::{Damaged, Loaded, Loader, deletes_of};
 pub use record::RecordError;
 pub use roll::{Ledger, Record, Sizes};

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! 0   format, 1
-//! 1   kind: 1 chunk of a base, 2 journal
+//! 1   kind: 1 chunk of a base, 2 journal, 3 group
 //! 2   packing of the body: 0 none, 1 lz4 block
 //! 3   zero
-//! 4   u64 generation of the base; 0 for a journal
-//! 12  u64 number of the chunk or journal
+//! 4   u64 generation of the base; 0 for the other kinds
+//! 12  u64 number of the chunk, journal or group
 //! 20  u32 length of the body unpacked
 //! 24  u32 CRC-32C of bytes 0..24 and the body
 //! 28  body
@@ -29,6 +29,8 @@ pub(super) enum Kind {
     Chunk { generation: u64, number: u64 },
     /// The changes of one batch.
     Journal { number: u64 },
+    /// The changes of several batches, one by one.
+    Group { number: u64 },
 }
 
 /// Why bytes are not the record that they should be.
@@ -103,6 +105,7 @@ fn label(kind: Kind, packing: u8) -> Vec<u8> {
     let (kind, generation, number) = match kind {
         Kind::Chunk { generation, number } => (1, generation, number),
         Kind::Journal { number } => (2, 0, number),
+        Kind::Group { number } => (3, 0, number),
     };
     let start: &[u8] = &[FORMAT, kind, packing, 0];
     [start, &generation.to_le_bytes(), &number.to_le_bytes()].concat()

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
+use super::group::Group;
 use super::part;
 use super::rebase::Rebase;
 use super::record::{self, Kind};
@@ -22,6 +23,9 @@ const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// How many times their usual limit the journals may reach while a backlog is replayed.
 const DEFERRED_GROWTH: u64 = 4;
+
+/// Groups are rarer than journals, so a transaction deletes those of so many times more numbers.
+const GROUP_NUMBERS_PER_JOURNAL: u64 = 8;
 
 /// How a ledger is divided.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +60,8 @@ pub struct Record {
     /// The records that count from then on.
     pub place: LedgerExtent,
     journal_bytes: u64,
+    /// The change that the checkpoint counts in a group.
+    grouped: Option<Change>,
     step: Option<Step>,
 }
 
@@ -84,6 +90,8 @@ pub struct Ledger {
     place: LedgerExtent,
     pub(super) base_bytes: u64,
     pub(super) journal_bytes: u64,
+    /// The changes of a group that count, and are in no journal yet.
+    pub(super) grouped: Change,
     sizes: Sizes,
     rebase: Option<Rebase>,
     left_over: VecDeque<KeyRange>,
@@ -114,11 +122,13 @@ impl Ledger {
         let journals = reserved::ledger_journal(stream, 0);
         let first = reserved::ledger_journal(stream, place.first_journal);
         left_over.extend(KeyRange::between(journals, first));
+        left_over.extend(groups(stream, 0, place.first_journal));
         Self {
             stream: stream.to_owned(),
             place,
             base_bytes: 0,
             journal_bytes: 0,
+            grouped: Change::default(),
             sizes: Sizes::default(),
             rebase: None,
             left_over,
@@ -162,15 +172,50 @@ impl Ledger {
     #[must_use]
     pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
-        if change.is_empty() && self.is_told {
-            return record;
+        if self.is_in_group() {
+            let mut all = self.grouped.clone();
+            all.merge(change);
+            self.add_journal(&mut record, &all, digest_key);
+        } else if !change.is_empty() || !self.is_told {
+            self.add_journal(&mut record, change, digest_key);
         }
-        self.add_journal(&mut record, change, digest_key);
+        record
+    }
+
+    /// True if the checkpoint counts changes that are in no journal yet.
+    #[must_use]
+    pub fn is_in_group(&self) -> bool {
+        self.place.grouped > 0
+    }
+
+    /// A group of the first of these changes, if one can start now and saves work.
+    pub fn group<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+        digest_key: &DigestKey,
+    ) -> Option<Group> {
+        let can_start = self.is_told && !self.is_in_group();
+        can_start.then(|| Group::of(changes, digest_key))?
+    }
+
+    /// The ledger writes that go with the next change of `group`. After its last change,
+    /// [`Self::record`] ends the group.
+    #[must_use]
+    pub fn record_in(&self, group: &Group, change: &Change) -> Record {
+        let mut record = self.unchanged();
+        if !self.is_in_group() {
+            let number = self.place.next_journal;
+            let key = reserved::ledger_group(&self.stream, number);
+            let sealed = record::seal(Kind::Group { number }, &group.body);
+            record.puts.push((key, sealed));
+        }
+        record.place.grouped += 1;
+        record.grouped = Some(change.clone());
         record
     }
 
     /// The journals of a deletion, each to be written on its own: they count from the checkpoint on
-    /// that says `place`.
+    /// that says `place`. Not for a ledger that [is in a group](Self::is_in_group).
     #[must_use]
     pub fn journals_ahead(&self, change: Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
@@ -188,6 +233,7 @@ impl Ledger {
             delete: None,
             place: self.place.clone(),
             journal_bytes: 0,
+            grouped: None,
             step: None,
         }
     }
@@ -199,6 +245,7 @@ impl Ledger {
         let journal = record::seal(Kind::Journal { number }, &body);
         record.journal_bytes += journal.len() as u64;
         record.place.next_journal += 1;
+        record.place.grouped = 0;
         let key = reserved::ledger_journal(&self.stream, number);
         record.puts.push((key, journal));
     }
@@ -238,6 +285,10 @@ impl Ledger {
         self.is_told |= record.place.next_journal > self.place.next_journal;
         self.journal_bytes += record.journal_bytes;
         let old = std::mem::replace(&mut self.place, record.place);
+        match &record.grouped {
+            Some(change) => self.grouped.merge(change),
+            None => self.grouped = Change::default(),
+        }
         match record.step {
             None => {}
             Some(Step::Chunk(rebase)) => self.rebase = Some(rebase),
@@ -303,13 +354,28 @@ impl Ledger {
     }
 
     fn discard_journals(&mut self, first: u64, end: u64) {
-        let mut from = first;
-        while from < end {
-            let to = end.min(from.saturating_add(self.sizes.journals_deleted));
-            let start = reserved::ledger_journal(&self.stream, from);
-            let end = reserved::ledger_journal(&self.stream, to);
-            self.left_over.extend(KeyRange::between(start, end));
-            from = to;
-        }
+        let (stream, at_once) = (&self.stream, self.sizes.journals_deleted);
+        let journals = slices(first, end, at_once).filter_map(|(from, to)| {
+            let [from, to] = [from, to].map(|number| reserved::ledger_journal(stream, number));
+            KeyRange::between(from, to)
+        });
+        let numbers = slices(
+            first,
+            end,
+            at_once.saturating_mul(GROUP_NUMBERS_PER_JOURNAL),
+        );
+        let groups = numbers.filter_map(|(from, to)| groups(stream, from, to));
+        self.left_over.extend(journals.chain(groups));
     }
+}
+
+fn groups(stream: &str, first: u64, end: u64) -> Option<KeyRange> {
+    let [first, end] = [first, end].map(|number| reserved::ledger_group(stream, number));
+    KeyRange::between(first, end)
+}
+
+/// Divides the numbers from `first` up to `end` into slices of at most `length`.
+fn slices(first: u64, end: u64, length: u64) -> impl Iterator<Item = (u64, u64)> {
+    let next = move |from: u64| (from < end).then(|| (from, end.min(from.saturating_add(length))));
+    std::iter::successors(next(first), move |(_, to)| next(*to))
 }

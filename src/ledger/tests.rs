@@ -174,13 +174,46 @@ impl World {
         let delta = journal;
         let mut record = self.ledger.record(&delta, self.state.digest_key());
         // The overhead of a record on top of its lines, and one line of each column.
-        let is_weighed = delta.auth.is_none() && delta.alarms.is_none();
+        let is_weighed =
+            delta.auth.is_none() && delta.alarms.is_none() && !self.ledger.is_in_group();
         let bytes: usize = record.puts.iter().map(|(_, record)| record.len()).sum();
         let weight = delta.size(&Scope::all()).bytes;
         assert!(!is_weighed || bytes <= weight + 64, "{bytes} for {weight}");
         if with_step {
             self.ledger.add_step(&mut record, &self.state, index);
         }
+        self.store(record);
+    }
+
+    /// Writes the entries that wait as a group, of which a process writes only `count` before it
+    /// is replaced by one that loads the ledger.
+    fn write_group(&mut self, count: usize, with_step: bool, is_replaced: bool) {
+        let changes = self.queue.iter().map(|(_, change)| change);
+        let Some(group) = self.ledger.group(changes, self.state.digest_key()) else {
+            return;
+        };
+        let written: Vec<_> = self.queue.drain(..count.min(group.changes())).collect();
+        for (index, change) in written {
+            let mut record = self.ledger.record_in(&group, &change);
+            if with_step {
+                self.ledger.add_step(&mut record, &self.state, index);
+            }
+            self.durable = index;
+            self.store(record);
+        }
+        if self.queue.is_empty() {
+            self.assert_loads();
+        }
+        if is_replaced {
+            self.ledger = self.load().unwrap().ledger;
+            self.ledger.set_sizes(Sizes {
+                chunk_bytes: 1,
+                ..Sizes::default()
+            });
+        }
+    }
+
+    fn store(&mut self, record: Record) {
         self.records.extend(record.puts.iter().cloned());
         if let Some(range) = &record.delete {
             self.records.retain(|key, _| !range.contains(key));
@@ -245,6 +278,8 @@ enum Act {
     Resolve(Step),
     /// How many entries, and whether a step of the ledger goes with them.
     Write(usize, bool),
+    /// The same as a group, and whether a new process takes over afterwards.
+    Group(usize, bool, bool),
     Rebase,
 }
 
@@ -254,6 +289,8 @@ proptest! {
     fn what_is_loaded_is_the_state(acts in prop::collection::vec(prop_oneof![
         6 => any_change().prop_map(Act::Resolve),
         6 => (0..6_usize, any::<bool>()).prop_map(|(count, step)| Act::Write(count, step)),
+        3 => (1..6_usize, any::<[bool; 2]>())
+            .prop_map(|(count, [step, new])| Act::Group(count, step, new)),
         1 => Just(Act::Rebase),
     ], 0..120)) {
         let mut world = World::new();
@@ -267,6 +304,7 @@ proptest! {
                         world.assert_loads();
                     }
                 }
+                Act::Group(count, step, is_replaced) => world.write_group(count, step, is_replaced),
                 Act::Rebase => world.ledger.begin_rebase(),
             }
         }
@@ -276,8 +314,11 @@ proptest! {
             world.write(0, true);
             world.assert_loads();
         }
-        // Only the records that count are left.
+        // Only the records that count are left, and the groups that preceded their journals.
         let place = world.ledger.place();
+        for number in place.first_journal..place.next_journal {
+            world.records.remove(&reserved::ledger_group(STREAM, number));
+        }
         let journals = place.next_journal - place.first_journal;
         let counted = u64::from(place.base_chunks) + journals;
         prop_assert_eq!(u64::try_from(world.records.len()).unwrap(), counted);

@@ -106,3 +106,9 @@ pub fn ledger_chunk(stream: &str, generation: u64, chunk: u32) -> Bytes {
 pub fn ledger_journal(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/journal/{number:016x}").into()
 }
+
+/// The changes that precede the journal with this number, one by one.
+#[must_use]
+pub fn ledger_group(stream: &str, number: u64) -> Bytes {
+    format!("{PREFIX}{stream}/ledger/group/{number:016x}").into()
+}

@@ -14,9 +14,12 @@ use super::{Replica, WriteError, Written};
 use crate::pipeline::plan::Batch;
 
 /// Links of the longest chain that carry a step of the ledger's folding. Steps are small and
-/// spread out, as each delays the revisions behind it. Together they delete twice as many
-/// journals as the links add.
+/// spread out, as each delays the revisions behind it. Together they delete at least twice as
+/// many journals as the links add.
 const STEPS_PER_CHAIN: usize = 8;
+
+/// Revisions that share a record of the ledger.
+const GROUP_CHANGES_MAX: usize = 127;
 
 /// Batches of consecutive revisions that are collected for one chain.
 #[derive(Debug, Default)]
@@ -53,11 +56,23 @@ impl<S: Standby + Leases> Replica<S> {
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
         let (mut ledger, mut at) = (self.ledger.clone(), self.at);
         let (mut links, mut prepared) = (Vec::new(), Vec::new());
-        for batch in batches.iter().rev().take(len_max) {
+        let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
+        let mut group = None;
+        for (number, batch) in chained.iter().enumerate() {
+            if !ledger.is_in_group() {
+                // The last link is in no group, so that a whole chain ends with a journal.
+                let rest = chained[number..chained.len() - 1].iter();
+                let changes = rest.take(GROUP_CHANGES_MAX).map(|it| it.change());
+                group = ledger.group(changes, self.pipeline.state().digest_key());
+            }
+            let grouped = ledger.place().grouped as usize;
+            let group = group.as_ref().filter(|group| grouped < group.changes());
             let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
             let takes_step = folds && at % step_every == 0;
             // A batch that is too large is dealt with when it goes alone.
-            let next = self.prepare(batch, (before, &ledger, at), takes_step).ok();
+            let next = self
+                .prepare(batch, (before, &ledger, at), takes_step, group)
+                .ok();
             let Some((link, record, checkpoint)) = next.filter(|it| it.2.revision.0 == at + 1)
             else {
                 break;

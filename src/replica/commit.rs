@@ -10,7 +10,7 @@ use super::{Replica, WriteError};
 use crate::etcd::ids::RaftIndex;
 use crate::exit::Exit;
 use crate::ledger::checkpoint::Checkpoint;
-use crate::ledger::{Ledger, Record};
+use crate::ledger::{Group, Ledger, Record};
 use crate::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
@@ -78,6 +78,10 @@ impl<S: Standby + Leases> Replica<S> {
                         tracing::debug!(%failure, "splitting a transaction");
                         batches.extend([batch, first]);
                     }
+                    // The journal of a group that was cut short may be what makes it too large.
+                    None if self.ledger.is_in_group() && !batch.updates().is_empty() => {
+                        batches.extend([batch, self.batch(None)]);
+                    }
                     None => all.add(Box::pin(self.delete_by_lease(&batch, failure)).await?),
                 },
             }
@@ -105,7 +109,7 @@ impl<S: Standby + Leases> Replica<S> {
         let mut chunk_refused = None;
         loop {
             let before = (&self.checkpoint, &self.ledger, self.at);
-            let (link, record, next) = match self.prepare(batch, before, takes_step) {
+            let (link, record, next) = match self.prepare(batch, before, takes_step, None) {
                 Ok(prepared) => prepared,
                 Err(failure) => return Ok(Err(failure)),
             };
@@ -138,6 +142,7 @@ impl<S: Standby + Leases> Replica<S> {
         batch: &Batch,
         (before, ledger, at): (&Checkpoint, &Ledger, i64),
         takes_step: bool,
+        group: Option<&Group>,
     ) -> Result<(Link, Record, Checkpoint), Failure> {
         let mut checkpoint = before.clone();
         let releases = batch.releases.or(self.pipeline.resolver.releases());
@@ -167,7 +172,10 @@ impl<S: Standby + Leases> Replica<S> {
             return Err(Failure::TooManyOps(why));
         };
         let state = self.pipeline.state();
-        let mut record = ledger.record(batch.change(), state.digest_key());
+        let mut record = match group {
+            Some(group) => ledger.record_in(group, batch.change()),
+            None => ledger.record(batch.change(), state.digest_key()),
+        };
         if takes_step {
             ledger.add_step(&mut record, state, checkpoint.index);
         }

@@ -22,6 +22,7 @@ fn checkpoint() -> Checkpoint {
             base_chunks: 9,
             first_journal: 10,
             next_journal: 11,
+            grouped: 0,
             digest_key: [12; 32],
         },
         detaching: Some(LeaseId(-15)),

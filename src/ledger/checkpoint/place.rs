@@ -17,6 +17,8 @@ pub struct LedgerExtent {
     pub first_journal: u64,
     /// One after the last.
     pub next_journal: u64,
+    /// How many changes of the group with the number `next_journal` count after the journals.
+    pub grouped: u32,
     /// The random bytes from which the key of all digests is derived.
     pub digest_key: [u8; 32],
 }
@@ -29,6 +31,7 @@ impl LedgerExtent {
             base_chunks: 0,
             first_journal: 0,
             next_journal: 0,
+            grouped: 0,
             digest_key,
         }
     }
@@ -39,6 +42,7 @@ impl LedgerExtent {
             base_chunks: self.base_chunks,
             first_journal: self.first_journal,
             next_journal: self.next_journal,
+            grouped: self.grouped,
             digest_key: self.digest_key.to_vec().into(),
         }
     }
@@ -53,6 +57,7 @@ impl LedgerExtent {
             base_chunks: ledger.base_chunks,
             first_journal: ledger.first_journal,
             next_journal: ledger.next_journal,
+            grouped: ledger.grouped,
             digest_key: (*ledger.digest_key)
                 .try_into()
                 .map_err(|_| CheckpointError::Bytes)?,

@@ -200,11 +200,12 @@ async fn load_once<S: Standby>(
         reserved::ledger_journal(stream, place.first_journal),
         reserved::ledger_journal(stream, place.next_journal),
     );
+    let group = KeyRange::single(&reserved::ledger_group(stream, place.next_journal));
     let mut loader = Loader::new(stream, place, settings, position);
     if wanted == Wanted::Leases {
         loader = loader.without_other_keys();
     }
-    for range in [Some(base), journals].into_iter().flatten() {
+    for range in [Some(base), journals, Some(group)].into_iter().flatten() {
         let mut pages = Pages::new(range.clone());
         // The base's range may hold more than counts, if it was written twice.
         while loader.next_key().is_some_and(|key| range.contains(&key)) {

@@ -84,7 +84,8 @@ fn counted(keys: &Keys) -> Vec<Bytes> {
         (0..place.base_chunks).map(|chunk| reserved::ledger_chunk(STREAM, place.generation, chunk));
     let journals = (place.first_journal..place.next_journal)
         .map(|number| reserved::ledger_journal(STREAM, number));
-    chunks.chain(journals).collect()
+    let group = (place.grouped > 0).then(|| reserved::ledger_group(STREAM, place.next_journal));
+    chunks.chain(journals).chain(group).collect()
 }
 
 fn pick<'a, T>(rng: &mut Rng, from: &'a [T]) -> &'a T {

@@ -2,6 +2,7 @@
 //! brings it to where it would be.
 
 mod deletion;
+mod groups;
 mod history;
 mod ledgers;
 pub(crate) mod primary;

@@ -42,7 +42,7 @@ fn folder(release: &str) -> PathBuf {
 }
 
 /// A standby as a file of a release has it. The README beside it says what is in each line.
-fn stored(release: &str, phase: &str) -> FakeStandby {
+pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
     let text = std::fs::read_to_string(folder(release).join(format!("{phase}.txt"))).unwrap();
     let standby = stream::limited(FakeStandby::new().remembering());
     let mut state = standby.state();
@@ -69,7 +69,7 @@ fn stored(release: &str, phase: &str) -> FakeStandby {
 }
 
 /// The file for [`stored`].
-fn text_of(standby: &FakeStandby) -> String {
+pub(super) fn text_of(standby: &FakeStandby) -> String {
     let hex =
         |bytes: &Bytes| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let state = standby.state();
@@ -91,7 +91,7 @@ fn leased(standby: &FakeStandby) -> Vec<Bytes> {
     leased.map(|(key, _)| key.clone()).collect()
 }
 
-fn checkpoint(standby: &FakeStandby) -> Checkpoint {
+pub(super) fn checkpoint(standby: &FakeStandby) -> Checkpoint {
     let state = standby.state();
     Checkpoint::decode(&state.keys[&reserved::checkpoint_key(STREAM)].value).unwrap()
 }
