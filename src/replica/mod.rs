@@ -92,7 +92,7 @@ pub use promotion::{
     Attached, Promoting, RAISED_MAX, is_replaceable, promoted_user, take_user_back,
 };
 pub use proof::{Agreement, Difference, Proof, RevisionHistory};
-pub use record::{following, read_record};
+pub use record::{following, read_guard_policy, read_record};
 pub use recorded::{RecordedState, known, state_at};
 pub use rejoin::Rejoining;
 pub use signal::Signal;

@@ -4,6 +4,7 @@ use super::standby::{Failure, Guard, Standby};
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
+use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
 
 /// The record or why it is unreadable, and the guard of a transaction that replaces it. None if the
@@ -25,6 +26,15 @@ pub async fn read_record(
     let promotion = Promotion::decode_separate(&stored.value, created);
     let guard = Guard::SeparatePromotion(stored.mod_revision);
     Ok(Some((promotion.map(StreamRecord::Promoted), guard)))
+}
+
+/// None before the standby is open, and after the old primary was released.
+pub async fn read_guard_policy(
+    standby: &mut impl Standby,
+    stream: &str,
+) -> Result<Option<GuardPolicy>, Failure> {
+    let stored = standby.read(&reserved::guard_key(stream)).await?;
+    Ok(stored.map(|stored| GuardPolicy::decode(&stored.value)))
 }
 
 /// The checkpoint of a stream that goes on. A command that finds a promotion ends with `promoted`.

@@ -9,8 +9,8 @@ use super::{hook, still};
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::freeze::{self, GuardPolicy};
-use crate::pipeline::reserved;
-use crate::replica::standby::{Etcd, Leases as _, Standby as _};
+use crate::replica::read_guard_policy;
+use crate::replica::standby::{Etcd, Leases as _};
 use crate::text::{Command, message};
 
 /// Inspects the standby that is to be promoted. Changes nothing.
@@ -84,8 +84,7 @@ async fn check_still_frozen(
     if clusters.handover.fences_primary || !known.primary.takes_writes() {
         return Ok(());
     }
-    let policy = standby.read(&reserved::guard_key(&clusters.stream)).await?;
-    if policy.is_none_or(|stored| GuardPolicy::decode(&stored.value) != GuardPolicy::Freeze) {
+    if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
         return Ok(());
     }
     let message = message![

@@ -43,13 +43,13 @@ pub async fn open<S: Standby + Auth + Leases>(
     resting: impl Future<Output = Result<(), Fatal>>,
     steps: &mut Steps<'_>,
 ) -> Result<Opened, Fatal> {
+    let was_replaced = !promoting.record().user.is_empty();
     let user = match user {
         Some(user) => promoting.change_user(user).await?,
         None => None,
     };
-    if let Some(user) = &user {
-        let user = user.in_quotes();
-        steps.done(format!("removed the stream's user; ours is {user} now"));
+    if let Some(user) = user.as_ref().filter(|_| !was_replaced) {
+        steps.done(replaced(user));
     }
     let mut leases = Attached::default();
     let (seen, mut before_opening) = (primary.seen, None);
@@ -104,6 +104,11 @@ pub async fn open<S: Standby + Auth + Leases>(
         leases,
         clients,
     })
+}
+
+fn replaced(user: &str) -> String {
+    let user = user.in_quotes();
+    format!("removed the stream's user; ours is {user} now")
 }
 
 /// Pads an aligned standby, and writes the keys of its merged revisions again.

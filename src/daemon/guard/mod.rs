@@ -30,9 +30,8 @@ use crate::etcd::ids::ClusterId;
 use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::{Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
-use crate::pipeline::reserved;
-use crate::replica::standby::{Etcd, Guard, Leases as _, Standby as _};
-use crate::replica::{Signal, lock, read_record};
+use crate::replica::standby::{Etcd, Guard, Leases as _};
+use crate::replica::{Signal, lock, read_guard_policy, read_record};
 use crate::status::{OldPrimaryState, Phase, PromotionPage};
 use crate::switchover::Clusters;
 use crate::text::Message;
@@ -96,14 +95,14 @@ impl NewPrimary {
             }
             None => None,
         };
-        let policy = etcd.read(&reserved::guard_key(stream)).await?;
+        let policy = read_guard_policy(&mut etcd, stream).await?;
         let is_locked = etcd.is_granted(lock::lease_of(stream)).await?;
         self.session = Some((client, etcd, id));
         Ok(Records {
             record,
             has_command,
             is_locked,
-            policy: policy.map(|stored| GuardPolicy::decode(&stored.value)),
+            policy,
         })
     }
 }

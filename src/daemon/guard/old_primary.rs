@@ -15,8 +15,8 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::pipeline::reserved;
-use crate::replica::Signal;
 use crate::replica::standby::Etcd;
+use crate::replica::{Signal, read_guard_policy};
 use crate::status::OldPrimaryState;
 use crate::switchover::{can_thaw, stopped_by};
 
@@ -190,9 +190,7 @@ fn report(context: &Context<'_>, finding: Finding, detail: Option<String>) {
 /// Freezes the old primary, unless it was released or another instance is freezing it.
 async fn freeze_again(context: &Context<'_>, new: &mut Etcd, old: &Cluster) -> Result<(), Fatal> {
     // Read after the thaw was seen: `switch --back` deletes the key before it thaws.
-    let key = reserved::guard_key(context.stream);
-    let policy = new.cluster().read(&key).await?;
-    let policy = policy.map(|stored| GuardPolicy::decode(&stored.value));
+    let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, context.stream).await? {
         return Ok(());

@@ -25,6 +25,7 @@ use super::align::AHEAD_MAX;
 use super::claim::{Wanted, ledger_of};
 use super::commit::unix_now;
 use super::kept::Kept;
+use super::record::read_guard_policy;
 use super::standby::{Auth, Failure, Guard, Standby};
 use super::writer::StreamWriter;
 use crate::client::Wait;
@@ -267,9 +268,8 @@ impl<S: Standby> Promoting<S> {
 
     /// True if `run` may freeze the old primary of this open standby.
     pub async fn is_primary_fenced(&mut self) -> Result<bool, Failure> {
-        let key = reserved::guard_key(&self.stream);
-        let stored = self.standby().read(&key).await?;
-        Ok(stored.is_some_and(|it| GuardPolicy::decode(&it.value) == GuardPolicy::Freeze))
+        let policy = read_guard_policy(self.writer.standby(), &self.stream).await?;
+        Ok(policy == Some(GuardPolicy::Freeze))
     }
 
     fn guard(&self) -> Write {
