@@ -108,7 +108,7 @@ pub(super) fn attach(args: Attach) -> Result<Exit, Fatal> {
         let checks = &known.checks;
         print_json(&Attached { checks, added })?;
     }
-    let added = done?;
+    let added = done.map_err(|fatal| fatal.completed(&attaching.config.connections()))?;
     let member = added.map(|added| added.member).or(known.member());
     if let (false, Some(member)) = (verb.json, member) {
         let text = format!(
@@ -219,14 +219,19 @@ pub(super) fn detach(args: Detach) -> Result<Exit, Fatal> {
     };
     let (verb, runtime) = (args.verb, super::runtime()?);
     let looking = Box::pin(detaching.look());
-    let found = runtime.block_on(aloud("asking the primary", looking))?;
+    let complete = |fatal: Fatal| fatal.completed(&detaching.primary.primary_connections());
+    let found = runtime
+        .block_on(aloud("asking the primary", looking))
+        .map_err(complete)?;
     if let Some(found) = &found {
         if !verb.json {
             say(&described(found))?;
         }
         if !verb.dry_run {
             confirm_removal(found, &verb)?;
-            runtime.block_on(Box::pin(detaching.remove(found)))?;
+            runtime
+                .block_on(Box::pin(detaching.remove(found)))
+                .map_err(complete)?;
         }
     }
     let is_removed = found.is_some() && !verb.dry_run;

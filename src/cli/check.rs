@@ -104,8 +104,8 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let primary = args.primary.required(args.standby.min_version(), missing)?;
     let runtime = super::runtime()?;
     if args.members {
-        let report =
-            runtime.block_on(aloud("comparing the members", members::compare(&primary)))?;
+        let report = runtime.block_on(aloud("comparing the members", members::compare(&primary)));
+        let report = report.map_err(|fatal| fatal.completed(&primary.primary_connections()))?;
         report::print(&report, args.json, |report, out| {
             print_members(report, &primary.reached, out)
         })?;

@@ -117,16 +117,17 @@ pub fn main() -> Result<Exit, Fatal> {
 }
 
 fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
+    let file = sources.file.absolute_path();
     match command {
         Command::Config(args) => config::main(*args, sources),
         Command::Attach(args) => attach::attach(*args),
         Command::Detach(args) => attach::detach(args),
-        Command::Run(args) => run::main(*args),
+        Command::Run(args) => run::main(*args, file),
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args),
         Command::Seed(args) => seed::main(*args),
-        Command::Promote(args) => switchover::promote(args),
-        Command::Switch(args) => switchover::switch(args),
+        Command::Promote(args) => switchover::promote(args, file),
+        Command::Switch(args) => switchover::switch(args, file),
         Command::Drill(args) => switchover::drill(args),
         Command::Check(args) => check::main(*args),
         Command::AllowDeletions(args) => zookeeper::allow_deletions(args),

@@ -1,5 +1,6 @@
 //! `etcd-syncer run`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::status::{Board, Events};
 /// How long files may still be read or written at the end.
 const FILES_PATIENCE: Duration = Duration::from_secs(1);
 
-pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
+pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> {
     let config = args.check()?;
     let events = Events::default();
     super::process::start_log(config.log_format, config.log_level, events.clone());
@@ -24,6 +25,7 @@ pub(super) fn main(args: RunArgs) -> Result<Exit, Fatal> {
         board.events = events;
         board.check_every = config.replica.check_every;
         board.connections = config.connections();
+        board.connections.config = file;
         let board = Arc::new(board);
         super::progress::watch(Arc::clone(&board));
         let ending = Arc::clone(&board);

@@ -9,7 +9,7 @@ use super::replay::cluster;
 use super::report;
 use crate::client::aloud;
 use crate::config::{PrimaryArgs, SourceKind, SourceName, StreamName, TlsArgs};
-use crate::etcd::commands::Reached;
+use crate::etcd::commands::{Connections, Reached};
 use crate::etcd::ids::ClusterId;
 use crate::etcd::plural::counted;
 use crate::exit::{Exit, Fatal};
@@ -76,6 +76,10 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
             Fatal::new(Exit::Usage, message)
         })?;
     }
+    let connections = match &from {
+        From::Primary(primary) => primary.primary_connections(),
+        From::Saved { .. } => Connections::default(),
+    };
     let options = SeedOptions {
         from,
         source: args.source.source,
@@ -84,8 +88,14 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         overwrite: args.force,
     };
     let seeding = aloud("copying the primary's database", Box::pin(options.seed()));
-    let report = super::runtime()?.block_on(seeding)?;
-    let next = Next::of(&report, options.source, &args.initial_cluster);
+    let report = super::runtime()?.block_on(seeding);
+    let report = report.map_err(|fatal| fatal.completed(&connections))?;
+    let next = Next::of(
+        &report,
+        options.source,
+        &args.initial_cluster,
+        connections.primary,
+    );
     report::print(&next, args.json, print)?;
     Ok(Exit::Ok)
 }
@@ -117,7 +127,12 @@ struct Next<'a> {
 }
 
 impl<'a> Next<'a> {
-    fn of(report: &'a SeedReport, source: SourceKind, members: &[(String, String)]) -> Self {
+    fn of(
+        report: &'a SeedReport,
+        source: SourceKind,
+        members: &[(String, String)],
+        primary: Reached,
+    ) -> Self {
         let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
         let list = list.join(",");
         // No other cluster may have it, least of all the primary.
@@ -163,7 +178,7 @@ impl<'a> Next<'a> {
             add_learner: (source == SourceKind::Raft).then(|| {
                 let primary = Reached {
                     endpoints: report.primary_endpoints.clone(),
-                    ..Reached::default()
+                    ..primary
                 };
                 primary.add_learner(&report.stream, &format!("{scheme}://THIS_HOST:2390"))
             }),
@@ -234,6 +249,10 @@ mod tests {
             &report,
             SourceKind::Raft,
             &members.map(|text| member(text).unwrap()),
+            Reached {
+                user: Some("us".to_owned()),
+                ..Reached::default()
+            },
         );
         assert_eq!(
             Vec::from_iter(next.restore.iter().map(Command::to_string)),
@@ -247,8 +266,8 @@ mod tests {
         let quoted = r"--primary-peer-urls=$'http://p:2380\073\140x\140\047' --primary-endpoints=http://p:2379";
         let run = next.run.to_string();
         assert!(run.contains(quoted), "{run}");
-        let add = "etcdctl --endpoints=http://p:2379 member add etcd-syncer-default --learner \
-                   --peer-urls=http://THIS_HOST:2390";
+        let add = "etcdctl --endpoints=http://p:2379 --user=root member add etcd-syncer-default \
+                   --learner --peer-urls=http://THIS_HOST:2390";
         assert_eq!(next.add_learner.unwrap().to_string(), add);
         let ordered = " --standby-peer-urls=http://a:1,http://b:1";
         assert!(run.ends_with(ordered), "{run}");

@@ -126,7 +126,8 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
         let drilled = stop.run_until_cancelled(Box::pin(drilling)).await;
         let interrupted = "interrupted: the copy is gone, and nothing changed";
         drilled.unwrap_or_else(|| Err(Fatal::new(Exit::Failed, interrupted)))
-    })?;
+    });
+    let report = report.map_err(|fatal| fatal.completed(&options.connections()))?;
     report::print(&report, args.json, |report, out| {
         writeln!(
             out,
@@ -141,7 +142,7 @@ pub(super) fn drill(args: Drill) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
+pub(super) fn promote(args: Promote, file: Option<PathBuf>) -> Result<Exit, Fatal> {
     if args.forget {
         let options = Clusters {
             force: args.force,
@@ -159,18 +160,23 @@ pub(super) fn promote(args: Promote) -> Result<Exit, Fatal> {
         ..options(&args.common)?
     };
     options.handover.fences_primary = args.fence_primary;
-    run(&args.common, options, Move::Failover)
+    run(&args.common, options, Move::Failover, file)
 }
 
-pub(super) fn switch(args: Switch) -> Result<Exit, Fatal> {
+pub(super) fn switch(args: Switch, file: Option<PathBuf>) -> Result<Exit, Fatal> {
     if args.back {
-        return back::main(args.common, args.dir);
+        return back::main(&args.common, args.dir);
     }
     let options = Clusters {
         force: true,
         ..options(&args.common)?
     };
-    run(&args.common, options, Move::Switchover { hold: args.hold })
+    run(
+        &args.common,
+        options,
+        Move::Switchover { hold: args.hold },
+        file,
+    )
 }
 
 fn options(args: &Common) -> Result<Clusters, Fatal> {
@@ -222,8 +228,9 @@ enum Move {
     Switchover { hold: Option<Duration> },
 }
 
-fn run(args: &Common, options: Clusters, kind: Move) -> Result<Exit, Fatal> {
-    let connections = options.connections();
+fn run(args: &Common, options: Clusters, kind: Move, file: Option<PathBuf>) -> Result<Exit, Fatal> {
+    let mut connections = options.connections();
+    connections.config = file;
     check_and_execute(args, options, kind).map_err(|fatal| fatal.completed(&connections))
 }
 

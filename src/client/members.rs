@@ -149,7 +149,7 @@ impl Members {
         Err(last)
     }
 
-    /// True if the cluster demands a user, as its first endpoint says that answers.
+    /// True if etcdctl needs a password, according to the first member that responds.
     pub async fn want_user(&self) -> bool {
         for member in &self.0 {
             let Ok(connection) = member.link().await else {
@@ -157,8 +157,8 @@ impl Members {
             };
             let mut client = connection.client.kv_client();
             match member.attempt(client.get("-", None)).await {
-                Ok(_) => return false,
-                Err(failure) if failure.wants_login() => return true,
+                Ok(_) => return member.session().has_token(),
+                Err(failure) if failure.wants_login() || failure.is_denied() => return true,
                 Err(_) => {}
             }
         }

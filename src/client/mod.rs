@@ -401,7 +401,7 @@ impl Cluster {
         match named.or(certified) {
             Some(user) => {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");
-                let (grant, user) = (grant.names([&user, "root"]), user.in_quotes());
+                let (grant, user) = (grant.as_root().names([&user, "root"]), user.in_quotes());
                 message!["{what}: user {user} needs role root there: ", grant]
             }
             None => self.no_login(what).into(),

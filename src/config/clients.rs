@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::ConfigError;
+use super::file::absolute;
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::protection::Protection;
 use super::standby_peers::StandbyPeerArgs;
@@ -174,6 +175,15 @@ pub struct Client {
 }
 
 impl Client {
+    /// The options for commands about this primary alone.
+    #[must_use]
+    pub fn primary_connections(&self) -> Connections {
+        Connections {
+            primary: self.reached.clone(),
+            ..Connections::default()
+        }
+    }
+
     /// The options for commands about a stream whose standby this is.
     #[must_use]
     pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
@@ -182,6 +192,7 @@ impl Client {
             primary: primary.map(|it| it.reached.clone()).unwrap_or_default(),
             stream: stream.to_owned(),
             peer_urls: "URL".to_owned(),
+            config: None,
         }
     }
 
@@ -215,8 +226,12 @@ impl StandbyArgs {
     /// Checks the options, and reads the files that they name.
     pub fn check(self) -> Result<Client, ConfigError> {
         let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
+        let name = self.standby_server_name.iter();
+        let name = name.map(|name| format!("--standby-server-name={name}"));
+        let more = name.chain(self.peers.options()).collect();
         let client = Parts {
             endpoints,
+            more,
             protection: Protection {
                 link: Link::Standby,
                 cert: self.standby_cert,
@@ -250,8 +265,13 @@ impl PrimaryArgs {
         if endpoints.is_empty() {
             return Ok(None);
         }
+        let name = self.primary_server_name.iter();
+        let more = name
+            .map(|name| format!("--primary-server-name={name}"))
+            .collect();
         let client = Parts {
             endpoints,
+            more,
             protection: Protection {
                 link: Link::Primary,
                 cert: self.primary_cert,
@@ -284,6 +304,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 struct Parts {
     endpoints: Vec<String>,
+    /// For [`Reached::more`].
+    more: Vec<String>,
     protection: Protection,
     server_name: Option<String>,
     user: Option<String>,
@@ -309,13 +331,14 @@ impl Parts {
             ..
         } = &self.protection;
         let files = [("cacert", trusted_ca), ("cert", cert), ("key", key)];
-        let files = files.map(|(option, file)| Some((option, file.clone()?)));
+        let files = files.map(|(option, file)| Some((option, absolute(file.as_ref()?))));
         let mut reached = Reached {
             endpoints: endpoints.clone(),
             files: files.into_iter().flatten().collect(),
             skips_verify: *skip_verify,
             user: None,
-            password_file: self.password_file,
+            password_file: self.password_file.as_deref().map(absolute),
+            more: self.more,
         };
         let protected = endpoints.iter().find(|url| url.starts_with("https:"));
         let tls = self.protection.load(protected, |settings| TlsSettings {

@@ -35,7 +35,19 @@ struct Entry {
     values: Vec<String>,
 }
 
+/// A path for a suggested command, which may run in another directory. It stays relative only if
+/// the working directory is gone.
+pub(super) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
 impl File {
+    /// None without a file.
+    #[must_use]
+    pub fn absolute_path(&self) -> Option<PathBuf> {
+        (self.path != Path::new("")).then(|| absolute(&self.path))
+    }
+
     /// Reads a file.
     ///
     /// # Errors

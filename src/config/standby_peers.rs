@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::ConfigError;
+use super::file::absolute;
 use super::protection::Protection;
 use super::url::{self, Urls};
 use crate::replica::standby::PeerPort;
@@ -50,6 +51,25 @@ pub(super) struct StandbyPeerArgs {
 }
 
 impl StandbyPeerArgs {
+    /// The same options for a suggested command.
+    pub(super) fn options(&self) -> Vec<String> {
+        let urls = self.standby_peer_urls.concat().join(",");
+        let urls = (!urls.is_empty()).then(|| format!("--standby-peer-urls={urls}"));
+        let files = [
+            ("cert", &self.standby_peer_cert_file),
+            ("key", &self.standby_peer_key_file),
+            ("trusted-ca", &self.standby_peer_trusted_ca_file),
+            ("crl", &self.standby_peer_crl_file),
+        ];
+        let files = files.into_iter().filter_map(|(name, file)| {
+            let file = absolute(file.as_ref()?);
+            Some(format!("--standby-peer-{name}-file={}", file.display()))
+        });
+        let skips = self.standby_peer_insecure_skip_tls_verify;
+        let skips = skips.then(|| "--standby-peer-insecure-skip-tls-verify".to_owned());
+        urls.into_iter().chain(files).chain(skips).collect()
+    }
+
     /// None without a URL.
     pub(super) fn check(self, min_version: MinVersion) -> Result<Option<PeerPort>, ConfigError> {
         let urls = self.standby_peer_urls.concat();

@@ -17,6 +17,8 @@ pub struct Reached {
     pub skips_verify: bool,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
+    /// Whole options that only etcd-syncer has.
+    pub more: Vec<String>,
 }
 
 /// Everything that a [`Target`] stands for. A side without endpoints is unknown.
@@ -27,6 +29,8 @@ pub struct Connections {
     pub stream: String,
     /// The learner's peer URLs, separated by commas.
     pub peer_urls: String,
+    /// The configuration file, which may also set `on-open`.
+    pub config: Option<PathBuf>,
 }
 
 impl Reached {
@@ -95,14 +99,15 @@ impl Reached {
         etcdctl.connected(options)
     }
 
+    /// The options of etcd-syncer that follow those for endpoints and TLS.
     fn login(&self, side: &str) -> Vec<String> {
         let user = self.user.iter().map(|user| format!("--{side}user={user}"));
         let file = self.password_file.iter();
         let file = file.map(|file| format!("--{side}password-file={}", file.display()));
-        user.chain(file).collect()
+        user.chain(file).chain(self.more.iter().cloned()).collect()
     }
 
-    /// Unknown endpoints become a placeholder: the default is whichever etcd runs on this host.
+    /// Unknown endpoints become a placeholder.
     fn options(&self, side: &str) -> Vec<String> {
         let endpoints = match self.endpoints.is_empty() {
             true => "URL".to_owned(),
@@ -142,12 +147,25 @@ impl Connections {
             None => command,
             Some(Target::Cluster(Side::Primary)) => self.primary.connect(command),
             Some(Target::Cluster(Side::Standby)) => self.standby.connect(command),
+            Some(Target::AsRoot(side)) => {
+                let cluster = match side {
+                    Side::Primary => &self.primary,
+                    Side::Standby => &self.standby,
+                };
+                command.connected([cluster.options(""), vec!["--user=root".to_owned()]].concat())
+            }
             Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
             Some(Target::Primary) => command.connected(primary()),
-            Some(Target::StreamAndPrimary) if !self.primary.endpoints.is_empty() => {
-                command.connected([stream(), primary()].concat())
+            Some(Target::Stream) => command.connected(stream()),
+            Some(Target::StreamAndPrimary) => {
+                let mut options = stream();
+                if !self.primary.endpoints.is_empty() {
+                    options.extend(primary());
+                }
+                let config = self.config.iter();
+                options.extend(config.map(|file| format!("--config={}", file.display())));
+                command.connected(options)
             }
-            Some(Target::Stream | Target::StreamAndPrimary) => command.connected(stream()),
         }
     }
 }
@@ -173,6 +191,7 @@ mod tests {
                 skips_verify: false,
                 user: Some("us".to_owned()),
                 password_file: Some("/word".into()),
+                more: vec!["--standby-server-name=etcd".to_owned()],
             },
             primary: Reached {
                 endpoints: vec!["http://p:2379".to_owned()],
@@ -180,6 +199,7 @@ mod tests {
             },
             stream: "s".to_owned(),
             peer_urls: "http://us:2390".to_owned(),
+            config: Some("/c.yaml".into()),
         }
     }
 
@@ -187,7 +207,7 @@ mod tests {
     fn each_command_gets_the_options_of_its_target_once() {
         let stream = "--standby-endpoints=https://a:2379,https://b:2379 \
                       --standby-cacert='/etc/my ca' --stream=s --standby-user=us \
-                      --standby-password-file=/word";
+                      --standby-password-file=/word --standby-server-name=etcd";
         let primary = "etcdctl --endpoints=http://p:2379";
         let standby =
             "etcdctl --endpoints=https://a:2379,https://b:2379 --cacert='/etc/my ca' --user=root";
@@ -198,7 +218,14 @@ mod tests {
             ),
             (
                 Command::syncer("switch --abort"),
-                format!("etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379"),
+                format!(
+                    "etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379 \
+                     --config=/c.yaml"
+                ),
+            ),
+            (
+                Command::etcdctl(Side::Primary, "auth disable").as_root(),
+                format!("{primary} --user=root auth disable"),
             ),
             (
                 Command::etcdctl(Side::Standby, "alarm disarm"),
@@ -231,7 +258,12 @@ mod tests {
             primary: Reached::default(),
             ..connections()
         };
-        let command = connections.connect(Command::etcdctl(Side::Primary, "alarm disarm"));
+        let command = Command::etcdctl(Side::Primary, "alarm disarm");
+        assert_eq!(
+            command.to_string(),
+            "etcdctl --endpoints=PRIMARY alarm disarm"
+        );
+        let command = connections.connect(command);
         assert_eq!(command.to_string(), "etcdctl --endpoints=URL alarm disarm");
     }
 }

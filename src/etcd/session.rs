@@ -131,11 +131,17 @@ impl AuthSession {
         self.tls.as_ref().and_then(Tls::common_name)
     }
 
+    /// True after a login with a password.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.token.held().text.is_some()
+    }
+
     /// The user that the cluster takes our requests for: a token comes before a certificate.
     #[must_use]
     pub fn user(&self) -> Option<String> {
         match &self.credentials {
-            Some(credentials) if self.token.held().text.is_some() => Some(credentials.name.clone()),
+            Some(credentials) if self.has_token() => Some(credentials.name.clone()),
             Some(_) | None => self.certified(),
         }
     }

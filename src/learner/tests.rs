@@ -208,7 +208,7 @@ fn a_leader_that_believes_in_more_than_we_hold_ends_the_stream() {
             last: RaftIndex(3)
         }
     );
-    assert!(error.to_string().contains("etcdctl member add --learner"));
+    assert!(error.to_string().contains("PRIMARY member add --learner"));
 }
 
 #[test]
@@ -494,7 +494,7 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
     let (leader, index) = (MemberId(LEADER), RaftIndex(400));
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
     assert_eq!(without, LearnerError::SnapshotWithoutUs { leader, index });
-    assert!(without.to_string().contains("etcdctl member add --learner"));
+    assert!(without.to_string().contains("PRIMARY member add --learner"));
     for bad in [
         group(&[], &[US.0]),
         group(&[LEADER, LEADER], &[US.0]),

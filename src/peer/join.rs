@@ -289,7 +289,8 @@ mod tests {
             ),
             (
                 voter,
-                "member 2 with URL http://us is a voter: remove it with `etcdctl member remove 2`, \
+                "member 2 with URL http://us is a voter: remove it with `etcdctl --endpoints=PRIMARY \
+                 member remove 2`, \
                  and add it again with --learner",
             ),
             (

@@ -97,7 +97,9 @@ impl ToMessage for Difference {
         let (member, index, theirs, ours) = (self.member, self.index, self.theirs, self.ours);
         message![
             "the standby differs from the primary: at index {index} member {member} has revision \
-             {theirs}, and the replicated entries made {ours}; run ",
+             {theirs}, and the replicated entries made {ours}. If the primary was restored from a \
+             backup, the standby may hold the only copy of later writes, which a promotion keeps. To \
+             overwrite the standby instead, run ",
             Command::syncer("resync"),
             ", then start this process again"
         ]
@@ -311,7 +313,9 @@ mod tests {
             shown.as_deref(),
             Some(
                 "the standby differs from the primary: at index 17 member 1 has revision 11, and the \
-                 replicated entries made 10; run `etcd-syncer resync`, then start this process again"
+                 replicated entries made 10. If the primary was restored from a backup, the standby \
+                 may hold the only copy of later writes, which a promotion keeps. To overwrite the \
+                 standby instead, run `etcd-syncer resync`, then start this process again"
             )
         );
         assert!(differing(&[(1, good), (2, bad)], 3).difference().is_some());

@@ -33,7 +33,7 @@ impl Announced {
                 }
             }
             Some(News::NotInSync(reason)) => {
-                tracing::warn!(reason, "the standby is no longer in sync");
+                tracing::warn!(%reason, "the standby is no longer in sync");
             }
         }
     }

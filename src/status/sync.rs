@@ -438,7 +438,7 @@ mod tests {
             board.phase.send_replace(phase);
             let why = Page::of(&board, now).sync();
             assert!(
-                why.contains("as a voter") && why.contains("`etcdctl member remove ID`"),
+                why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"),
                 "{why}"
             );
         }

@@ -10,7 +10,7 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::StreamRecord;
 use crate::pipeline::freeze::{self, GuardPolicy};
 use crate::replica::read_guard_policy;
-use crate::replica::standby::{Etcd, Leases as _};
+use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
 /// Inspects the standby that is to be promoted. Changes nothing.

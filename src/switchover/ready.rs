@@ -70,6 +70,12 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
         let message = message![error, "; --primary-user must have role root to freeze it"];
         Fatal::new(error.exit, message)
     })?;
+    // The checkpoint was read earlier, so only a restore leaves the primary behind it.
+    let about = primary.about().await;
+    let about = about.map_err(|failure| primary.fatal("read", &failure))?;
+    if about.revision < known.checkpoint.revision.0 {
+        return Err(Fatal::new(Exit::Failed, other_history()));
+    }
     if !clusters
         .frozen_for(&primary, known.cluster)
         .await?
@@ -335,7 +341,7 @@ mod tests {
             (vec![full, freezing], Exit::Fenced, false),
         ] {
             let error = check_alarms(&alarms).unwrap_err();
-            let said = error.message.contains("etcdctl alarm disarm");
+            let said = error.message.contains("=PRIMARY alarm disarm");
             assert_eq!((error.exit, said), (exit, clears), "{error}");
         }
     }

@@ -17,7 +17,9 @@ pub enum Side {
 pub enum Target {
     /// etcdctl's options for one cluster.
     Cluster(Side),
-    /// The same for the primary, and the name and peer URLs of the learner.
+    /// The same with the password of root, because our own login is known to be too weak.
+    AsRoot(Side),
+    /// etcdctl's options for the primary, and the name and peer URLs of the learner.
     NewLearner,
     /// The `--primary-*` options.
     Primary,
@@ -72,6 +74,15 @@ impl Command {
         Self::new("etcd-syncer", words, target)
     }
 
+    /// For etcdctl: log in as root, even if we log in by certificate.
+    #[must_use]
+    pub fn as_root(mut self) -> Self {
+        if let Some(Target::Cluster(side)) = self.target {
+            self.target = Some(Target::AsRoot(side));
+        }
+        self
+    }
+
     #[must_use]
     pub fn arg(mut self, value: impl ToString) -> Self {
         self.args.push(value.to_string());
@@ -104,7 +115,7 @@ impl Command {
     #[must_use]
     pub fn connected(mut self, options: Vec<String>) -> Self {
         let at = match self.target.take() {
-            Some(Target::Cluster(_) | Target::NewLearner) => 0,
+            Some(Target::Cluster(_) | Target::AsRoot(_) | Target::NewLearner) => 0,
             Some(Target::Primary | Target::Stream | Target::StreamAndPrimary) | None => {
                 self.args.len()
             }
@@ -114,10 +125,21 @@ impl Command {
     }
 }
 
+/// Without connection options, etcdctl would talk to whichever member runs on this host. A
+/// placeholder makes it fail instead.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let args = self.args.iter().map(|arg| quoted(arg));
-        write!(f, "{} {}", self.program, args.format(" "))
+        let placeholder = match self.target {
+            Some(Target::Cluster(Side::Standby) | Target::AsRoot(Side::Standby)) => {
+                " --endpoints=STANDBY"
+            }
+            Some(Target::Cluster(_) | Target::AsRoot(_) | Target::NewLearner) => {
+                " --endpoints=PRIMARY"
+            }
+            Some(Target::Primary | Target::Stream | Target::StreamAndPrimary) | None => "",
+        };
+        write!(f, "{}{placeholder} {}", self.program, args.format(" "))
     }
 }
 

@@ -101,7 +101,7 @@ async fn streams_share_a_standby_and_no_key() {
         ] {
             let error = ask(&standby, &ours).await.unwrap_err();
             let message = error.to_string();
-            let remedy = format!("`etcdctl del --prefix -- -etcd-syncer-meta-/{other}/`");
+            let remedy = format!("=STANDBY del --prefix -- -etcd-syncer-meta-/{other}/`");
             for words in [format!("stream {other:?}"), shared.to_owned(), remedy] {
                 assert!(message.contains(&words), "{message} lacks {words}");
             }

@@ -194,6 +194,10 @@ pub async fn paste(message: &str) -> Result<()> {
         shell.args(["-c", command]).env("PATH", &path);
         // Asked for on a terminal.
         shell.env("ETCDCTL_PASSWORD", PASSWORD);
+        // No message has a password, so the operator sets it as the process had it.
+        if command.contains("--standby-user=") && !command.contains("--standby-password-file=") {
+            shell.env("ETCD_SYNCER_STANDBY_PASSWORD", PASSWORD);
+        }
         let output = shell.kill_on_drop(true).output().await?;
         ensure!(output.status.success(), "{command}: {output:?}");
     }

@@ -16,19 +16,26 @@ use crate::text::{Command, Escape as _, message, printable};
 /// Keys that are shown of each kind; `--json` has all.
 const SHOWN: usize = 10;
 
-pub(super) fn main(args: Common, folder: PathBuf) -> Result<Exit, Fatal> {
+pub(super) fn main(args: &Common, folder: PathBuf) -> Result<Exit, Fatal> {
     let min_version = args.standby.min_version();
-    let primary = args.primary.check(min_version)?;
+    let primary = args.primary.clone().check(min_version)?;
     let missing = || {
         let message = "--primary-endpoints is missing: the cluster that clients use now";
         Fatal::new(Exit::Usage, message)
     };
     let options = RejoinOptions {
-        standby: args.standby.check()?,
+        standby: args.standby.clone().check()?,
         primary: primary.ok_or_else(missing)?,
-        stream: args.stream.name,
+        stream: args.stream.name.clone(),
         folder,
     };
+    let connections = options
+        .standby
+        .connections(Some(&options.primary), &options.stream);
+    rejoin(&options, args).map_err(|fatal| fatal.completed(&connections))
+}
+
+fn rejoin(options: &RejoinOptions, args: &Common) -> Result<Exit, Fatal> {
     let runtime = super::super::runtime()?;
     let mut show = show;
     let found = {

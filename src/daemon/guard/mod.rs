@@ -205,7 +205,7 @@ impl Process {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
                         if self.config.after_promotion == AfterPromotion::Exit {
-                            tracing::warn!(reason = &*why, "the old primary cannot be guarded");
+                            tracing::warn!(reason = %self.board.connections.complete(&why), "the old primary cannot be guarded");
                             return None;
                         }
                         sleep(RETRY_REFUSED_AFTER).await;

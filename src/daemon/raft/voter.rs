@@ -138,7 +138,7 @@ pub(super) async fn stay(
     });
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
-    tracing::error!(reason = &*reason, "the stream has halted");
+    tracing::error!(%reason, "the stream has halted");
     let halt = Halt::new(Exit::NotALearner, &reason);
     board.phase.send_replace(Phase::Halted(halt));
     let mut removed_by = transport.removed_by();

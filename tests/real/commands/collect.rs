@@ -32,7 +32,7 @@ pub(super) fn commands() -> Result<Vec<Named>> {
         let mentioned = texts.iter().flat_map(|(_, text)| in_message(text));
         named.extend(mentioned.filter_map(|text| Named::new(text, &place)));
         named.extend(built(&texts).into_iter().filter_map(|command| {
-            let named = Named::new(command.to_string(), &place)?;
+            let named = Named::new(command.clone().connected(Vec::new()).to_string(), &place)?;
             let built = Some(command);
             Some(Named { built, ..named })
         }));
@@ -222,8 +222,11 @@ fn commands_are_found_in_every_form() {
                 Command::syncer(\n\"detach\")\n.option(\"member\", id)";
     let found = built(&literals(code));
     assert_eq!(
-        Vec::from_iter(found.iter().map(Command::to_string)),
-        ["etcdctl member remove", "etcd-syncer detach --member=VALUE"]
+        Vec::from_iter(found.iter().map(ToString::to_string)),
+        [
+            "etcdctl --endpoints=STANDBY member remove",
+            "etcd-syncer detach --member=VALUE"
+        ]
     );
 
     let page = "Run `etcdctl member\nlist`:\n\n   ```sh\n   bin/etcd-syncer run \\\n     --config x\n   \

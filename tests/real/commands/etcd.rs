@@ -65,6 +65,7 @@ impl<'a> Scene<'a> {
             primary: reached,
             stream: "s".to_owned(),
             peer_urls: URL.to_owned(),
+            config: None,
         };
     }
 

@@ -34,6 +34,7 @@ mod scope;
 mod secured;
 mod seed;
 mod stray_writes;
+mod suggested;
 mod switch;
 mod unknown_patch;
 mod upgrade;

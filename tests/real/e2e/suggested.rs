@@ -1,0 +1,79 @@
+//! The commands that messages suggest have the options that they need when pasted.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::harness::{
+    Cluster, Login, Syncer, Version, attach, command, paste, primary_args, put_last, wait_in_sync,
+};
+
+const SOON: Duration = Duration::from_secs(45);
+
+async fn secured_pair() -> Result<(Cluster, Cluster)> {
+    let cluster = || {
+        let cluster = Cluster::builder(Version::V3_6).no_fsync();
+        cluster.secured(Login::Passwords).start()
+    };
+    tokio::try_join!(cluster(), cluster())
+}
+
+/// Waits until the status suggests a command with these words, and returns it in backticks.
+async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
+    let find = |status: &Value| {
+        let mut commands = status["commands"].as_array()?.iter();
+        let found = commands.find_map(|it| it.as_str().filter(|it| it.contains(words)));
+        found.map(str::to_owned)
+    };
+    let status = syncer.wait_status(words, SOON, |status| find(status).is_some());
+    let command = find(&status.await?).context("no command")?;
+    Ok(format!("`{command}`"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_learner_is_added_and_the_standby_promoted_with_the_configured_hook() -> Result<()> {
+    let (mut primary, standby) = secured_pair().await?;
+    let directory = tempfile::tempdir()?;
+    let [config, moved] = ["it's a file.yaml", "moved"].map(|name| directory.path().join(name));
+    std::fs::write(&config, format!("on-open: touch {}\n", moved.display()))?;
+    let password = primary.security().context("not secured")?.password_file()?;
+    let password = password.context("no password")?.display().to_string();
+    let mut syncer = Syncer::builder(&primary, &standby)?
+        .args(["--primary-password-file", &password])
+        .args(primary_args(&primary)?)
+        .args(standby.ordered_args()?)
+        .args([format!("--config={}", config.display())])
+        .spawn()?;
+    paste(&suggested(&mut syncer, "member add").await?).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+
+    primary.kill(0)?;
+    let promote = suggested(&mut syncer, "etcd-syncer promote").await?;
+    ensure!(promote.contains("--standby-peer-cert-file="), "{promote}");
+    paste(&promote.replace(" promote ", " promote --yes ")).await?;
+    ensure!(moved.exists(), "the hook did not run");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> {
+    let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
+    let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
+    let endpoints = primary_args(&primary)?.concat();
+    let mut syncer = attach(&primary, &standby, &[&endpoints]).await?;
+    let backup = tempfile::NamedTempFile::new()?;
+    primary.save(0, backup.path()).await?;
+    for _ in 0..100 {
+        put_last(&primary.client().await?).await?;
+    }
+    wait_in_sync(&mut syncer, &primary).await?;
+    primary.restore(backup.path()).await?;
+
+    let refused = command("switch", &standby, &["--dry-run", &endpoints]).await?;
+    let said = String::from_utf8(refused.stderr)?;
+    ensure!(refused.status.code() == Some(1), "{said}");
+    ensure!(said.contains("only copy of later writes"), "{said}");
+    ensure!(said.contains("resync --standby-endpoints=http"), "{said}");
+    Ok(())
+}
