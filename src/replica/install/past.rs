@@ -15,8 +15,8 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 
-/// The first key that the snapshot has as it was by revision `held`, and `before`, of which that is
-/// the revision, has not. Only keys in `known` count.
+/// The first key of the snapshot that existed at revision `held`, and that `before`, the state at
+/// that revision, lacks or has in another form. Only keys in `known` count.
 pub(super) fn contradiction(
     snapshot: &LiveKeys,
     digests: &[Digest],
@@ -27,12 +27,22 @@ pub(super) fn contradiction(
     let mut old = snapshot
         .iter()
         .zip(digests)
-        .filter(|(live, _)| live.modified <= held && known.contains(live.key));
+        .filter(|(live, _)| live.created <= held && known.contains(live.key));
     let found = old.find(|(live, digest)| {
         let same = before.key(live.key);
-        !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest)
+        match live.modified <= held {
+            true => !same.is_some_and(|meta| is_same(meta, live) && meta.digest == **digest),
+            false => same.is_none(),
+        }
     });
-    found.map(|(live, _)| (Bytes::copy_from_slice(live.key), live.modified))
+    found.map(|(live, _)| {
+        let revision = if live.modified <= held {
+            live.modified
+        } else {
+            live.created
+        };
+        (Bytes::copy_from_slice(live.key), revision)
+    })
 }
 
 /// The first key of `before` that the snapshot has not deleted, but never had: its history has the

@@ -139,11 +139,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         };
         // Of a standby that was a primary before, no entry is known but the first.
         let is_followed = self.checkpoint.index > RaftIndex(1);
+        // A watch that has found no key may not have counted a second update yet.
+        let is_empty_watch = self.checkpoint.is_watched() && by_ledger.keys().len() == 0;
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Baseline {
                 before: by_ledger,
                 held: Some(self.checkpoint.revision),
-                is_followed,
+                is_followed: is_followed || is_empty_watch,
                 is_polled: is_followed && self.checkpoint.is_watched(),
                 // Where a difference was half written, history would go over later states. Where
                 // many revisions are owed, it would come in others than its own.
