@@ -185,10 +185,11 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
             return Ok(());
         }
         if is_late {
+            let padding = (owed > 0).then(|| format!(" and lacks {}", counted(owed, "revision")));
             let message = format!(
-                "the standby is {behind:.0?} behind and lacks {}, and comes no closer: \
+                "the standby is {behind:.0?} behind{}, and comes no closer: \
                  switch when the primary has less to do",
-                counted(owed, "revision")
+                padding.unwrap_or_default()
             );
             return Err(Fatal::new(Exit::Failed, message));
         }

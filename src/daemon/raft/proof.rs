@@ -55,11 +55,12 @@ pub(super) async fn watch(
         };
         if readings.is_empty() && searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
             searched = Some(Instant::now());
-            if let Some(urls) = discover::client_urls(&transport, &client, primary).await {
+            let found = discover::client_urls(&transport, &client, primary).await;
+            if let Some(urls) = found.filter(|urls| *urls != *board.discovered_endpoints.borrow()) {
                 tracing::warn!(
                     members = urls.join(","),
-                    "--primary-endpoints is outdated: no member responds there, so set it to the \
-                     members. The promote and switch commands use only the configured URLs"
+                    "--primary-endpoints is outdated, or a proxy there is down: using the members' own \
+                     URLs. The promote and switch commands use only the configured URLs"
                 );
                 members = Members::new([&urls[..], &client.endpoints].concat(), &client.session);
                 board.discovered_endpoints.send_replace(urls);
