@@ -54,7 +54,9 @@ impl Users {
         match rng.u8(..16) {
             0..4 => {
                 match self.passwords.contains_key(&user) {
-                    true => drop(auth.user_change_password(&*user, &*password).await?),
+                    true => {
+                        auth.user_change_password(&*user, &*password).await?;
+                    }
                     false => accept(auth.user_add(&*user, &*password, None).await)?,
                 }
                 self.passwords.insert(user, password);
