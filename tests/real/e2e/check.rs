@@ -75,7 +75,8 @@ async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cl
         client.put(format!("k/{number:05}"), value, None).await?;
     }
     client.put("not/replicated", "", None).await?;
-    eventually("all keys", SOON, async || {
+    // One transaction per revision, of which a busy debug build makes fewer than 100 a second.
+    eventually("all keys", 6 * SOON, async || {
         let last = format!("copy/{:05}", KEYS - 1);
         let (_, keys) = read_keys(&standby.client().await?).await?;
         ensure!(keys.contains_key(last.as_bytes()), "no {last}");

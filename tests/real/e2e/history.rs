@@ -83,8 +83,9 @@ async fn a_backlog_leaves_the_same_events() -> Result<()> {
         let (primary, standby, mut syncer) = Box::pin(away(*version, *cuts_log)).await?;
         let (one, other) = (primary.client().await?, standby.client().await?);
         let last = burst(&one, 2_000).await?;
-        syncer.respawn()?;
-        at_one_revision(&one, &other, SOON).await?;
+        // The machine's speed must not decide whether revisions are merged.
+        syncer.respawn_with(["--exact-replay-max=10m"])?;
+        at_one_revision(&one, &other, 3 * SOON).await?;
         let urls = primary.client_endpoints().join(",");
         let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
