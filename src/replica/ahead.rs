@@ -1,4 +1,4 @@
-//! The checks of a planned promotion that run while the stream goes on. IO.
+//! The checks that a switchover runs on the standby while replication is still running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::text::{Command, message};
 
-/// The leases of a stream that goes on, with their TTLs in seconds.
+/// The leases in an active stream's ledger, with their TTLs in seconds.
 pub async fn leases_of<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -25,20 +25,19 @@ pub async fn leases_of<S: Standby>(
     Ok(leases.map(|(id, lease)| (id, lease.ttl())).collect())
 }
 
-/// The ways in which a standby would serve clients worse than the primary.
+/// The differences from the primary that clients would notice after moving to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
-    /// How many keys with a lease an aligned standby created in other revisions than the primary,
-    /// so that locks and elections by them would be lost; None if it has revisions of its own
-    /// anyway.
+    /// The number of leased keys whose create revision differs from the primary's. Locks and
+    /// elections based on them would be lost. `None` if the standby is not aligned.
     pub strayed: Option<u64>,
     /// True if clients can notice that revisions were merged.
     pub is_merged: bool,
-    /// Users whose password it does not have.
+    /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
 
-/// Works out the shortfall that clients would meet if they moved now.
+/// Determines what clients would notice if they moved to the standby now.
 pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fatal> {
     let known = known(standby, stream, Wanted::Everything).await?;
     let scope = known.checkpoint.checked_scope()?;
@@ -51,7 +50,7 @@ pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fa
             locked_out,
         });
     }
-    // Without a merge no key can have moved.
+    // Revisions can only differ after a merge.
     let moved = match known.checkpoint.merged() {
         Some(_) => Moved::find(standby, &scope, &known.state, Revision(known.written_at)).await?,
         None => Moved::default(),
@@ -63,7 +62,7 @@ pub async fn shortfall(standby: &mut Etcd, stream: &str) -> Result<Shortfall, Fa
     })
 }
 
-/// Fails if a client has deleted keys in the standby since the stream last checked them.
+/// Fails if a client has deleted keys in the standby since the last audit.
 async fn check_count(
     standby: &mut Etcd,
     stream: &str,
@@ -73,7 +72,7 @@ async fn check_count(
     if scope.is_shared() || !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
         return Ok(());
     }
-    // The ledger holds for the standby's latest revision, unless the stream has written since.
+    // The ledger describes the standby's latest revision, unless the stream has written since.
     let latest = standby.about().await?.revision;
     let record = standby.read(&reserved::checkpoint_key(stream)).await?;
     let is_idle = record.is_some_and(|record| record.mod_revision == known.written_at);
@@ -85,7 +84,7 @@ async fn check_count(
         let options = options.with_count_only().with_revision(at);
         match standby.cluster().get(range.start(), options).await {
             Ok(answer) => missing -= answer.count(),
-            // Such as after a compaction, which must not prevent a switch-over.
+            // For example after a compaction, which must not prevent a switchover.
             Err(failure) => {
                 tracing::warn!(%failure, "cannot count the keys of the standby");
                 return Ok(());

@@ -1,12 +1,15 @@
-//! Keeps the standby at the primary's revisions. IO.
+//! Keeps an aligned standby at the primary's revision numbers. The directory contains the decision
+//! between exact replay and merging, chains of transactions, padding, and deferred entries. The
+//! replication loop and snapshot installation call it.
 //!
 //! ```text
-//!   primary  .. 7  8  9  10 11 12 13     one transaction for each revision; as a last resort
+//!   primary  .. 7  8  9  10 11 12 13     one transaction per revision; as a last resort,
 //!   standby  .. 7  8  9  -  -  12 13     some are merged, with padding in their place
 //! ```
 //!
-//! Keys go first and padding after them: until it is made, the standby owes revisions, and goes on
-//! merging. The checkpoint names the merged revisions, and a promotion compacts them away.
+//! Keys are written first and padding afterwards. Until the padding is written, the standby "owes"
+//! revisions, and batches continue to be merged. The checkpoint records the merged revisions, and a
+//! promotion compacts past them.
 
 use std::time::Instant;
 
@@ -20,34 +23,34 @@ use crate::pipeline::resolve::{Change, Row};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revisions {
-    /// Those of the primary, if the standby began with them.
+    /// Keep the primary's revisions, if the standby started with them.
     Same,
-    /// Its own, as few as possible.
+    /// Use the standby's own revisions, as few as possible.
     Any,
 }
 
-/// Revisions made before a key with a lease is created, at its right revision: half a second. If
-/// more are owed, the stream goes on without, and a lock that goes by this key would be lost in a
-/// switch-over.
+/// The most padding (about half a second) that is written so that a leased key gets the primary's
+/// create revision. If more is owed, the key gets a different one, and a lock based on that key
+/// would be lost in a switchover.
 const PADDED_FOR_LEASE_MAX: i64 = 5_000;
 
-/// A standby that is ahead by more revisions of other writers goes on with its own.
+/// A standby that other clients' writes put further ahead than this stops being aligned.
 pub(super) const AHEAD_MAX: i64 = 1_000;
 
 impl<S: Standby> Replica<S> {
-    /// Revisions that the standby lacks to be where the primary was at the checkpoint; None if it
-    /// has revisions of its own. Below zero it is ahead.
+    /// The checkpoint's primary revision minus the standby's revision: negative if the standby is
+    /// ahead. `None` if the standby is not aligned.
     pub(super) fn owed(&self) -> Option<i64> {
         let aligned = self.checkpoint.is_aligned();
         aligned.then_some(self.checkpoint.revision.0 - self.at)
     }
 
-    /// True if the standby is to get revisions that it lacks.
+    /// True if the standby is aligned and needs padding.
     pub(super) fn is_owing(&self) -> bool {
         self.owed().is_some_and(|owed| owed > 0)
     }
 
-    /// How the standby's next revision stands to the primary's.
+    /// How the standby's next revision relates to the primary's. `None` if it is not aligned.
     pub(super) fn alignment(&self) -> Option<Alignment> {
         Some(match self.owed()? {
             ..=0 => Alignment::Next(Revision(self.at + 1)),
@@ -56,7 +59,8 @@ impl<S: Standby> Replica<S> {
         })
     }
 
-    /// The standby had this revision after the last transaction.
+    /// Records the standby's revision after a transaction, and gives up alignment after too many
+    /// writes by other clients.
     pub(super) fn note_revision(&mut self, at: i64) {
         let not_ours = at - self.at - 1;
         self.at = at;
@@ -65,7 +69,8 @@ impl<S: Standby> Replica<S> {
             let (index, primary) = (self.checkpoint.index, self.checkpoint.revision);
             tracing::debug!(%index, %primary, standby = at, ahead, "the standby is ahead");
         }
-        // An installation puts it ahead, too. Either way, merged revisions make up for that.
+        // A snapshot installation can also put the standby ahead. In both cases, merging revisions
+        // absorbs the lead.
         self.others = (self.others + not_ours).min(ahead);
         if self.others > AHEAD_MAX {
             tracing::warn!(
@@ -78,8 +83,8 @@ impl<S: Standby> Replica<S> {
         }
     }
 
-    /// Notes the keys with a lease that this revision of the standby created, and another one of
-    /// the primary. The checkpoint is still the one before.
+    /// Counts the leased keys that standby revision `at` created, but that have a different create
+    /// revision on the primary. Call before advancing the checkpoint.
     pub(super) fn note_strayed(&mut self, change: &Change, at: i64) {
         if !self.checkpoint.is_aligned() {
             return;
@@ -100,7 +105,7 @@ impl<S: Standby> Replica<S> {
         }
     }
 
-    /// True if the key has a lease and was created in another revision than on the primary.
+    /// True if the key is leased and its create revision differs from the primary's.
     pub(super) fn has_strayed(&self, there: &KeyValue) -> bool {
         let (scope, state) = (&self.options.scope, self.pipeline.state());
         let key = scope.to_primary(&there.key);
@@ -111,7 +116,8 @@ impl<S: Standby> Replica<S> {
             })
     }
 
-    /// Makes the revisions that are missing for this batch to get its own, if it needs that.
+    /// Writes the padding that precedes a batch which must get its exact revision, unless too much
+    /// is owed.
     pub(super) async fn pad_before(&mut self, batch: &Batch) -> Result<(), WriteError> {
         let needed = batch
             .needs_revision()
@@ -122,7 +128,7 @@ impl<S: Standby> Replica<S> {
         }
     }
 
-    /// Makes some of the revisions that are owed, if there are any.
+    /// Writes one round of padding revisions, if any are owed.
     pub(super) async fn pay(&mut self) -> Result<(), WriteError> {
         let (began, held) = (Instant::now(), self.checkpoint.revision);
         let count = self.padding.round(held, self.owed().unwrap_or(0).max(0));

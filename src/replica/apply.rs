@@ -1,4 +1,5 @@
-//! Writes updates one at a time, for a source that compares the primary with the ledger. IO.
+//! Writes updates one at a time, for a source that computes them by comparing the primary with the
+//! ledger (such as ZooKeeper) instead of reading a log.
 
 use std::time::Instant;
 
@@ -9,15 +10,17 @@ use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// For a change of source: it is stored with the next transaction.
+    /// Lets a source change its fields of the checkpoint. The next transaction stores the change.
     pub fn checkpoint_mut(&mut self) -> &mut Checkpoint {
         &mut self.checkpoint
     }
 
-    /// Makes [`Self::state`] say which keys the standby holds, and drops queued updates. Where no
-    /// ledger counts, the keys are read and have revision 0, so each needs a new row.
+    /// Makes [`Self::state`] describe the keys in the standby, and drops queued updates. If the
+    /// ledger is not valid, the keys are read from the standby and get revision 0, so each needs a
+    /// new ledger row.
     ///
-    /// [`Self::follow`] must have written its open batch: it ended with `Closed`, or with a gap.
+    /// [`Self::follow`] must have written its open batch, that is, returned `Closed` or a gap
+    /// error.
     pub async fn begin_comparison(&mut self) -> Result<(), WriteError> {
         let mut state = self.take_state();
         if self.checkpoint.is_by_content() {
@@ -28,8 +31,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Writes an update, users first, and applies it to [`Self::state`]. An entry that is
-    /// [too large](CommitError::TooLarge) leaves the replica as it was. Not cancel safe.
+    /// Writes an update, auth changes first, and applies it to [`Self::state`]. An entry that is
+    /// [too large](CommitError::TooLarge) leaves the replica unchanged. Not cancel safe.
     pub async fn apply(&mut self, update: Update) -> Result<(), CommitError> {
         let (origin, position, change) = (update.origin, update.position, update.change.clone());
         if change.has_users() {

@@ -1,18 +1,19 @@
-//! Keeps the standby's users, roles and auth setting the same as the primary's.
+//! Reconciles the standby's users, roles and auth setting with the primary's. Runs before a batch
+//! or snapshot with auth changes is committed, and periodically.
 //!
 //! ```text
-//!          +--> read the store --> plan --> call, call, call --> as wanted
-//!          |      (if not known)             |
-//!          +------------- wait <--- failed, or unanswered
+//!          +--> read the store --> plan --> apply the calls --> in sync
+//!          |     (if not cached)              |
+//!          +------------- wait <--- failure or lost response
 //! ```
 //!
-//! After the first read the store is known from our own calls. It is read again when a call is lost
-//! or fails on a wrong assumption about the store, some seconds after each change and every few
-//! minutes, and before auth is enabled: from then on the standby lets in only users that it knows,
-//! so our own must be there.
+//! The auth store is read once, and then tracked from the calls made. It is read again when a
+//! response is lost or a call fails on a wrong assumption, some seconds after each change, and
+//! every few minutes. It is also read before auth is enabled, because the standby then admits only
+//! known users, so etcd-syncer's own user must exist.
 //!
-//! Our password cannot be tried while auth is disabled: etcd refuses every login then. So we set
-//! it right before auth is enabled, and try it right after.
+//! etcd rejects every login while auth is disabled, so etcd-syncer's password cannot be tested in
+//! advance. It is set immediately before auth is enabled, and tested immediately after.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub struct AuthView {
     pub shortfall: Shortfall,
 }
 
-/// Brings a standby's auth store from one state of the primary to the next.
+/// Makes the standby's auth store follow the primary's successive auth states.
 #[derive(Debug)]
 pub struct Reconciler {
     ours: String,
@@ -47,9 +48,9 @@ pub struct Reconciler {
     store: Option<Store>,
     recheck_at: Option<Instant>,
     not_carried: BTreeSet<String>,
-    /// A change was lost, and the endpoint that it went to has answered nothing since.
+    /// The response to a change was lost, and its endpoint has not responded since.
     is_lost: bool,
-    /// A change that was lost through another endpoint may arrive until then.
+    /// Until this time, a lost change that was sent to a previous endpoint may still be applied.
     late_until: Option<Instant>,
     /// See [`Terms::is_outdated`].
     is_outdated: bool,
@@ -61,27 +62,28 @@ pub struct Reconciler {
 const FIRST_WAIT: Duration = Duration::from_millis(20);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// A request that was lost may still arrive so long afterwards: etcd itself gives up after 7 s.
+/// How long after its loss a request may still be applied. etcd's own request timeout is 7 s.
 const LATE_AFTER: Duration = Duration::from_secs(15);
 
-/// How often to read users and roles again though nothing changed: no transaction guards them, so
-/// a late request of another process may have changed them.
+/// How often to reread users and roles when nothing has changed. They have no guard, so a delayed
+/// request from another process may have modified them.
 const REREAD_PERIOD: Duration = Duration::from_secs(300);
 
-/// How often to see whether a standby that took no hashes was upgraded.
+/// How often to check whether a standby that does not accept password hashes has been upgraded.
 const RELEASE_PERIOD: Duration = Duration::from_secs(60);
 
-/// How often to check whether auth may be disabled now that replication has caught up.
+/// How often to check whether replication has caught up, so that auth may be disabled.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 
 struct Failed {
     failure: Failure,
-    /// True if the standby answered nothing before either.
+    /// True if the failed request was a read, rather than a change.
     is_read: bool,
 }
 
 impl Reconciler {
-    /// For a standby whose passwords were set as `given` says, in which our own user is `ours`.
+    /// `ours` is etcd-syncer's own user in the standby, and `given` describes the passwords that
+    /// are already set there.
     #[must_use]
     pub fn new(
         ours: &str,
@@ -106,10 +108,10 @@ impl Reconciler {
         }
     }
 
-    /// Brings the standby to `wanted`; waits as long as waiting can help.
+    /// Makes the standby's auth store match `wanted`. Retries transient failures indefinitely.
     ///
     /// # Cancel safety
-    /// If dropped half-way, some changes may have been applied; the next call finds out which.
+    /// If the future is dropped, some changes may have been applied. The next call finds out which.
     pub async fn bring<S: Auth>(
         &mut self,
         standby: &mut S,
@@ -144,23 +146,24 @@ impl Reconciler {
         }
     }
 
-    /// Says whether the next wanted states may be old ones, which must not disable auth.
+    /// Sets whether the next wanted states may be outdated. An outdated state must not disable
+    /// auth.
     pub(super) fn set_outdated(&mut self, is_outdated: bool) {
         self.is_outdated = is_outdated;
     }
 
-    /// When to call [`Reconciler::bring`] again though nothing changed, if ever.
+    /// When to call [`Reconciler::bring`] again even if nothing has changed.
     #[must_use]
     pub fn recheck_at(&self) -> Option<Instant> {
         self.recheck_at
     }
 
-    /// Another client may have changed users or roles: reads them again the next time.
+    /// Schedules an immediate reread, because another client may have changed users or roles.
     pub(super) fn read_again(&mut self) {
         self.recheck_at = self.recheck_at.map(|_| Instant::now());
     }
 
-    /// Users whose password the standby still lacked after the last reconciliation.
+    /// Users whose passwords the last reconciliation could not replicate.
     #[must_use]
     pub fn not_carried(&self) -> &BTreeSet<String> {
         &self.not_carried
@@ -188,7 +191,8 @@ impl Reconciler {
             }
             None => read(standby).await?,
         };
-        // Other unknown users are deleted and added again. For root that would take disabling auth.
+        // Other users with an unknown password option are deleted and added again. For root that
+        // would require disabling auth, so it is probed instead.
         let stays_enabled = store.enabled && (wanted.is_enabled() || self.is_outdated);
         if stays_enabled && !self.given.knows(ROOT) {
             let may_log_in = standby.root_takes_password().await.map_err(unread)?;
@@ -224,7 +228,7 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Does calls that do not depend on each other.
+    /// Applies a set of independent calls.
     async fn change<S: Auth>(
         &mut self,
         standby: &mut S,
@@ -233,7 +237,7 @@ impl Reconciler {
     ) -> Result<(), Failed> {
         for call in calls {
             tracing::debug!(call = call.kind(), "change the standby's users");
-            // From here on the call may have been applied, even if it fails or we are cancelled.
+            // From here on the call may have been applied, even if it fails or is cancelled.
             self.given.doubt(call);
         }
         let mut worst = None;
@@ -261,7 +265,7 @@ impl Reconciler {
         }
     }
 
-    /// Logs the calls that change who may use the standby at all.
+    /// Logs the calls that change who can access the standby at all.
     fn tell(&self, call: &AuthCall) {
         if *call == AuthCall::Enable {
             tracing::info!("enabled auth on the standby");
@@ -314,9 +318,8 @@ impl Reconciler {
             tracing::warn!(error = %failure, "the standby does not take a user, retrying");
         }
         self.trouble.send_replace(Some(failure.to_message()));
-        // A change whose answer was lost may still be under way through this endpoint. The next
-        // request to it is ordered after that change; another endpoint is tried only if there is no
-        // answer.
+        // A change whose response was lost may still be pending at this endpoint, where the next
+        // request is ordered after it. So switch endpoints only if a read fails too.
         if failed.is_read && failure.suggests_another_endpoint() {
             if std::mem::take(&mut self.is_lost) {
                 self.late_until = Some(Instant::now() + LATE_AFTER);

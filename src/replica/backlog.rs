@@ -1,5 +1,6 @@
-//! Acts on a backlog: begins a merge when it exceeds `--exact-replay-max` or a command waits for
-//! it, and records it in the checkpoint for the report of a promotion. IO.
+//! Applies the merge policy: starts merging when the backlog exceeds `--exact-replay-max` or a
+//! command is waiting for it. Also records the backlog in the checkpoint, so that a promotion can
+//! report the data loss.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,30 +12,30 @@ use super::standby::{Leases, Standby};
 use super::{Replica, Signal, WriteError};
 use crate::ledger::checkpoint::Checkpoint;
 
-/// The limit for a replay from files: their entries are not at risk, and no live traffic waits.
+/// The limit for a replay from files, whose entries are not at risk and delay no live traffic.
 pub const FILES_REPLAY_LIMIT: ReplayLimit = ReplayLimit::Fixed(Duration::from_secs(30));
-/// The limit while a command waits.
+/// The limit on exact replay while a command is waiting.
 pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
-/// How long a signal may hold up the stream.
+/// Timeout for checking a signal, which blocks replication.
 const SIGNAL_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a halt waits for the standby to record it.
+/// Timeout for recording the unapplied entries when replication halts.
 const RECORD_PATIENCE: Duration = Duration::from_secs(3);
-/// How often a replica with entries that it cannot apply checks whether a promotion has started.
+/// How often a replica with unapplied entries checks whether a promotion has started.
 pub(super) const UNAPPLIED_CHECK_EVERY: Duration = Duration::from_millis(200);
-/// Merges with fewer exact revisions between them are one in the log.
+/// Merges with fewer exact revisions between them are logged as one.
 const EXACT_AGAIN: i64 = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub(super) merging: Merging,
-    /// The log has the beginning of a merge, and not its end.
+    /// The start of a merge has been logged, and its end has not.
     is_reported: bool,
     /// Replication has halted at an entry, and the checkpoint can still be written.
     pub(super) is_halted: bool,
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// How a backlog of so many received entries or revisions is to be written: exactly, merged, or
+    /// Decides whether a backlog of `received` entries or revisions is written exactly, merged, or
     /// merged fully.
     pub(super) async fn decide_merge(&mut self, received: usize) -> Decision {
         let recorded = usize::try_from(self.checkpoint.backlog).unwrap_or(usize::MAX);
@@ -68,8 +69,8 @@ impl<S: Standby + Leases> Replica<S> {
         Decision::Merged
     }
 
-    /// While replication is halted at an entry, the primary moves on. Records how far, whenever a
-    /// promotion asks.
+    /// While replication is halted at an entry, the primary continues to accept writes. Records the
+    /// growing backlog in the checkpoint whenever a promotion signals that it is waiting.
     pub async fn answer_while_halted(&mut self) -> Infallible {
         while self.backlog.is_halted {
             tokio::time::sleep(UNAPPLIED_CHECK_EVERY).await;
@@ -81,14 +82,15 @@ impl<S: Standby + Leases> Replica<S> {
         std::future::pending().await
     }
 
-    /// For a halted replica: the reason for the halt matters more than a failure to record it.
+    /// Records the unapplied entries of a halted replica. A failure is only logged, so that it does
+    /// not hide the reason for the halt.
     pub(super) async fn try_record_unapplied(&mut self) {
         let error = match timeout(RECORD_PATIENCE, Box::pin(self.record_unapplied())).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
         };
-        // The outcome of the write may be unknown, so no other one can follow.
+        // The outcome of the write may be unknown, so no further write is safe.
         self.backlog.is_halted = false;
         tracing::warn!(
             error,
@@ -96,8 +98,8 @@ impl<S: Standby + Leases> Replica<S> {
         );
     }
 
-    /// Writes the checkpoint only to record entries that cannot be applied, so that a promotion
-    /// reports their loss. That costs an aligned standby a revision.
+    /// Writes the checkpoint solely to record entries that cannot be applied, so that a promotion
+    /// reports their loss. This costs an aligned standby one revision.
     pub(super) async fn record_unapplied(&mut self) -> Result<(), WriteError> {
         let mut next = self.checkpoint.clone();
         next.backlog = next.backlog.max(1);
@@ -112,7 +114,8 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// One look for a command's signal. If the standby is in trouble, the next write reports that.
+    /// True if this instance is shutting down, or a command has raised `Signal::Hurry`. Errors are
+    /// ignored, since the next write reports them.
     pub(super) async fn is_hurried(&mut self) -> bool {
         if *self.shown.is_ending.borrow() {
             return true;
@@ -126,14 +129,14 @@ impl<S: Standby + Leases> Replica<S> {
 }
 
 impl<S> Replica<S> {
-    /// Records how far the primary is known to be ahead of a checkpoint.
+    /// Records in `checkpoint` how far the primary is known to be ahead of it.
     pub(super) fn note_backlog(&self, checkpoint: &mut Checkpoint) {
         let behind = checkpoint.distance_to(*self.shown.head.borrow());
         let known = behind.max(self.pipeline.unwritten() as u64);
         checkpoint.backlog = checkpoint.backlog.max(known);
     }
 
-    /// Tells the log where a merge begins, and where it has ended.
+    /// Logs the start and the end of a merge.
     pub(super) fn report_merged(&mut self, before: &Checkpoint) {
         let Some(merged) = self.checkpoint.merged() else {
             return;

@@ -1,27 +1,29 @@
-//! Writes several revisions to an aligned standby at once, each in a transaction of its own. IO.
+//! Builds chains: consecutive revisions that are sent to an aligned standby together, each as its
+//! own transaction. The commit path uses them while ordered writes are available.
 //!
 //! ```text
-//! if the checkpoint is the one we know:   revision 11, checkpoint 11
-//! if it is checkpoint 11:                 revision 12, checkpoint 12
-//! if it is checkpoint 12:                 revision 13, checkpoint 13
+//! if the checkpoint is unchanged:         write revision 11 and checkpoint 11
+//! if the checkpoint is checkpoint 11:     write revision 12 and checkpoint 12
+//! if the checkpoint is checkpoint 12:     write revision 13 and checkpoint 13
 //! ```
 //!
-//! Links compare the checkpoint's value, which names the process and the batch. Its mod revision
-//! would not do: a write of another process could give it the number that a link waits for.
+//! Each link compares the checkpoint's value, which identifies the process and the batch. Comparing
+//! the mod revision would be unsafe: another process's write could produce the revision that a link
+//! expects.
 
 use super::standby::{Failure, GROUP_BYTES_MAX, Leases, Standby};
 use super::{Replica, WriteError, Written};
 use crate::pipeline::plan::Batch;
 
-/// Links of the longest chain that carry a step of the ledger's folding. Steps are small and
-/// spread out, as each delays the revisions behind it. Together they delete at least twice as
+/// How many links of a full-length chain carry a step of folding the ledger. Steps are small and
+/// spread out, because each delays the revisions behind it. Together they delete at least twice as
 /// many journals as the links add.
 const STEPS_PER_CHAIN: usize = 8;
 
-/// Revisions that share a record of the ledger.
+/// The maximum number of revisions that share one ledger record.
 const GROUP_CHANGES_MAX: usize = 127;
 
-/// Batches of consecutive revisions that are collected for one chain.
+/// Batches of consecutive revisions, collected for one chain.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     pub(super) batches: Vec<Batch>,
@@ -40,8 +42,8 @@ impl Chain {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Writes as many batches as make a chain, starting with the last element, and removes them.
-    /// None if the next batch has to go alone.
+    /// Writes batches from the end of `batches` as one chain, and removes those that were written.
+    /// `None` if the next batch must be written alone.
     pub(super) async fn commit_chain(
         &mut self,
         batches: &mut Vec<Batch>,
@@ -50,7 +52,8 @@ impl<S: Standby + Leases> Replica<S> {
         if batches.len().min(len_max) < 2 || self.owed() != Some(0) {
             return Ok(None);
         }
-        // A long chain means that the standby is behind, and folding would slow it further.
+        // A long chain means that the standby is behind, and folding the ledger would slow it
+        // further.
         let is_deferred = batches.len() > len_max / 4 && self.ledger.can_defer();
         let folds = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
@@ -60,7 +63,7 @@ impl<S: Standby + Leases> Replica<S> {
         let mut group = None;
         for (number, batch) in chained.iter().enumerate() {
             if !ledger.is_in_group() {
-                // The last link is in no group, so that a whole chain ends with a journal.
+                // The last link is in no group, so that a complete chain ends with a journal.
                 let rest = chained[number..chained.len() - 1].iter();
                 let changes = rest.take(GROUP_CHANGES_MAX).map(|it| it.change());
                 group = ledger.group(changes, self.pipeline.state().digest_key());
@@ -69,7 +72,7 @@ impl<S: Standby + Leases> Replica<S> {
             let group = group.as_ref().filter(|group| grouped < group.changes());
             let before = prepared.last().map_or(&self.checkpoint, |(_, last)| last);
             let takes_step = folds && at % step_every == 0;
-            // A batch that is too large is dealt with when it goes alone.
+            // An oversized batch ends the chain, and is split when it is written alone.
             let next = self
                 .prepare(batch, (before, &ledger, at), takes_step, group)
                 .ok();
@@ -93,7 +96,8 @@ impl<S: Standby + Leases> Replica<S> {
             written => written?,
         };
         prepared.truncate(count);
-        // Revisions of other writers count as if they had come first: no link was later than that.
+        // Assume that all writes of other clients preceded the chain. That gives an upper bound on
+        // each link's revision.
         let planned = prepared.last().map_or(at, |(_, last)| last.revision.0);
         let foreign = written.revision - planned;
         let done = batches.split_off(batches.len() - count);

@@ -1,11 +1,12 @@
-//! Compares the standby's keys with the ledger, a page at a time between batches, and repairs
-//! changes that other clients made to them. IO.
+//! The audit: compares the standby's keys with the ledger, one page at a time between batches, and
+//! repairs the differences. The directory also contains the comparison of a page.
 //!
-//! Nothing else writes the keys of a stream, so a difference is a client's mistake, or damage.
-//! [`super::stray`] notices a client's write within seconds; this comparison finds what left no
-//! trace in the standby's history, and has it saved and repaired in the same way.
+//! Only the stream should write its keys, so a difference is a client's mistake or corruption.
+//! [`super::stray`] detects a client's write within seconds. The audit finds changes that left no
+//! trace in the standby's history, and saves and repairs them in the same way.
 //!
-//! `check --repair` asks for a comparison at once by a key of its own, which is deleted at the end.
+//! `check --repair` requests an immediate audit by writing a reserved key, which is deleted when
+//! the audit completes.
 
 use std::time::{Duration, Instant};
 
@@ -23,59 +24,61 @@ use crate::pipeline::reserved;
 use crate::pipeline::scope::Mode;
 use crate::text::Escape as _;
 
-/// Time between two pages: so the standby reads some 10 MB a second.
+/// The interval between pages, which limits reads to about 10 MB per second.
 const PAGE_EVERY: Duration = Duration::from_millis(100);
-/// Writes wait while a page is read, so slow pages get only one part in so many of the time.
+/// Writes wait while a page is read, so the interval is at least this multiple of a page's
+/// duration, up to `PAGE_EVERY_MAX`.
 const TIME_SHARE: u32 = 10;
 const PAGE_EVERY_MAX: Duration = Duration::from_secs(2);
-/// The time between two pages while `check --repair` waits for it.
+/// The interval between pages while `check --repair` is waiting.
 const PAGE_EVERY_ASKED: Duration = Duration::from_millis(5);
-/// After the start, and after something was mended.
+/// The longest delay of the first audit, and of the audit after a repair.
 const SOON: Duration = Duration::from_secs(60);
-/// How often to see whether `check --repair` asks for a comparison.
+/// How often to poll for a request from `check --repair`.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
-/// How often to put back the shared keys that other writers have deleted.
+/// How often to restore shared keys that other writers have deleted.
 const PUT_BACK_EVERY: Duration = Duration::from_millis(50);
-/// Comparisons for one request, as long as each of them mends something and leaves something.
+/// The maximum number of passes per request. A pass is repeated if it repaired some keys and left
+/// others.
 const PASSES_MAX: u32 = 5;
 
-/// The schedule and the progress of the checks.
+/// The schedule and progress of the audit.
 #[derive(Debug)]
 pub(super) struct Checks {
     every: Option<Duration>,
     next: Instant,
-    /// When to look for a request.
+    /// When to poll for a request next.
     look: Instant,
-    /// There is a request, and so many comparisons were made for that.
+    /// The number of completed passes for the current request, if there is one.
     asked: Option<u32>,
-    /// Ranges of the standby that are still to be looked at, the next one last.
+    /// A stack of the standby ranges that remain to be compared.
     rest: Vec<KeyRange>,
     pages: Option<Pages>,
     found: Checked,
-    /// How many keys had strayed when the comparison began.
+    /// The number of leased keys with a different create revision when the pass started.
     strayed_before: usize,
-    /// None unless the scope is shared.
+    /// When to restore deleted shared keys next. `None` unless the scope is shared.
     put_back: Option<Instant>,
-    /// Keys whose values a ZooKeeper source is to bring again.
+    /// Keys whose values a ZooKeeper source must write again.
     damaged: Vec<Bytes>,
 }
 
-/// The result of a comparison of all keys.
+/// The result of one audit pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     pub keys: usize,
-    /// Keys that others had put, changed, deleted or attached to a lease.
+    /// Keys that other clients had created, changed, deleted or attached to a lease.
     pub differed: usize,
-    /// Those of them that are still so.
+    /// Differing keys that were not repaired.
     pub left: usize,
-    /// Keys with a lease that an aligned standby created in another revision than the primary.
+    /// Leased keys whose create revision in an aligned standby differs from the primary's.
     pub strayed: usize,
-    /// When all were seen.
+    /// When the pass completed.
     pub finished: Option<Instant>,
 }
 
 impl Checked {
-    /// Another comparison may find less.
+    /// True if the pass repaired some keys, so that another pass may find fewer differences.
     fn is_mending(&self) -> bool {
         self.differed > self.left
     }
@@ -100,7 +103,7 @@ impl Checks {
         }
     }
 
-    /// When to look next.
+    /// When the audit next has work to do.
     pub(super) fn due(&self) -> Option<Instant> {
         self.comparison_due().into_iter().chain(self.put_back).min()
     }
@@ -112,7 +115,8 @@ impl Checks {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Looks at the next page, if it is time and everything that was resolved is written.
+    /// Handles stray writes and deleted shared keys. Then compares the next page, if it is due and
+    /// all resolved entries are written.
     pub async fn check_some(
         &mut self,
         primary: Option<&Members>,
@@ -128,7 +132,7 @@ impl<S: Standby + Leases> Replica<S> {
             return Ok(());
         }
         if self.checks.look <= now {
-            // Users are mended before the first page.
+            // Return after polling, so that users are repaired before the first page.
             let looked = stop.run_until_cancelled(self.look_for_request()).await;
             return Ok(looked.transpose().map(drop)?);
         }
@@ -143,7 +147,7 @@ impl<S: Standby + Leases> Replica<S> {
         if self.checks.rest.is_empty() {
             self.begin_check();
         }
-        // While the standby is down this waits, and nothing is lost by leaving it.
+        // This waits while the standby is down. Cancelling it loses nothing.
         let Some(differences) = stop.run_until_cancelled(self.next_page()).await else {
             return Ok(());
         };
@@ -198,7 +202,7 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Has [`Self::check_some`] begin a comparison, and hurry.
+    /// Makes [`Self::check_some`] start a new pass immediately, at the faster rate.
     pub fn check_now(&mut self) {
         self.checks.asked = Some(0);
         self.checks.next = Instant::now();
@@ -207,7 +211,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.auth.read_again();
     }
 
-    /// The keys that a ZooKeeper source is to write again.
+    /// Takes the keys that a ZooKeeper source must write again.
     pub fn take_damaged(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.checks.damaged)
     }
@@ -223,7 +227,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     async fn finish_check(&mut self) -> Result<(), CommitError> {
         self.tending.note_compared();
-        // Keys that an earlier page left may have been repaired since.
+        // Keys that were left unrepaired on an earlier page may have been repaired since.
         if self.tracks_strays() && self.tending.is_settled() {
             self.checks.found.left = 0;
         }
@@ -231,7 +235,8 @@ impl<S: Standby + Leases> Replica<S> {
         let now = Instant::now();
         checks.found.finished = Some(now);
         let found = checks.found;
-        // Those that strayed meanwhile may be counted twice, until the next comparison.
+        // Keys that got a different create revision during the pass may be counted twice, until the
+        // next pass.
         self.strayed = found.strayed + self.strayed - checks.strayed_before;
         let every = checks.every.unwrap_or_default();
         checks.next = now
@@ -241,7 +246,7 @@ impl<S: Standby + Leases> Replica<S> {
                 every
             };
         let before = self.shown.follow.borrow().checked;
-        // The status has every one of them; that all is as before is no news.
+        // The status shows every result, so log only the first one and changes.
         if (found.differed, found.left) != (before.differed, before.left)
             || before.finished.is_none()
         {
@@ -267,7 +272,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.repair(done).await
     }
 
-    /// The differences in the next page, up to as many as are repaired at once.
+    /// The differences in the next page, at most `KEYS_PER_REPAIR`.
     async fn next_page(&mut self) -> Result<Vec<Difference>, WriteError> {
         let Some(range) = self.checks.rest.pop() else {
             return Ok(Vec::new());

@@ -1,5 +1,6 @@
-//! Writes to the standby: the one place that advances a checkpoint, and that splits oversized
-//! batches. IO.
+//! Commits batches to the standby: builds each transaction with its ledger records and checkpoint,
+//! and splits oversized batches. Following, snapshot installation and repairs all write through
+//! here.
 
 use std::time::SystemTime;
 
@@ -20,7 +21,7 @@ use crate::text::{Message, ToMessage};
 pub enum CommitError {
     #[error(transparent)]
     Standby(#[from] WriteError),
-    /// Not even the smallest part fits into a request.
+    /// The batch cannot be split further, and still exceeds the standby's request limits.
     #[error("{0}")]
     TooLarge(Failure),
     #[error(
@@ -55,10 +56,10 @@ impl CommitError {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Writes batches in order, each write exactly once; waits as long as waiting can help. After
-    /// an error the checkpoint says how far it came.
+    /// Writes batches in order, applying each write exactly once, and retries transient failures
+    /// indefinitely. After an error, the checkpoint shows how much was written.
     ///
-    /// Not cancel safe: dropped half-way, the replica cannot be used any more.
+    /// Not cancel safe: the replica is unusable if the future is dropped.
     pub(super) async fn commit(&mut self, mut batches: Vec<Batch>) -> Result<Written, CommitError> {
         batches.reverse();
         let mut all = Written::default();
@@ -78,7 +79,8 @@ impl<S: Standby + Leases> Replica<S> {
                         tracing::debug!(%failure, "splitting a transaction");
                         batches.extend([batch, first]);
                     }
-                    // The journal of a group that was cut short may be what makes it too large.
+                    // The batch may only be too large because it carries the journal of an
+                    // interrupted group. Write that journal separately first.
                     None if self.ledger.is_in_group() && !batch.updates().is_empty() => {
                         batches.extend([batch, self.batch(None)]);
                     }
@@ -88,7 +90,8 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    /// Writes the checkpoint as it is, with writes that stand for no change of the primary.
+    /// Commits writes that correspond to no change on the primary, without advancing the
+    /// checkpoint's position.
     pub async fn repair(&mut self, writes: Vec<Write>) -> Result<(), CommitError> {
         let mut batch = self.batch(None);
         batch.repairs = writes;
@@ -99,12 +102,12 @@ impl<S: Standby + Leases> Replica<S> {
         Batch::new(&self.options.scope, updates)
     }
 
-    /// Writes a batch in one transaction; the inner error is that the standby refuses its size.
+    /// Writes a batch as one transaction. The inner error means that the batch is too large.
     async fn commit_whole(
         &mut self,
         batch: &Batch,
     ) -> Result<Result<Written, Failure>, CommitError> {
-        // A ledger that grows smaller does so beside whole states only.
+        // The ledger is folded only while streaming, when the primary state is consistent.
         let mut takes_step = self.is_streaming();
         let mut chunk_refused = None;
         loop {
@@ -136,7 +139,8 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    /// The transaction for a batch, when the standby has this checkpoint, ledger and revision.
+    /// Builds the transaction for a batch, given the checkpoint, ledger and standby revision that
+    /// precede it. With `takes_step`, the transaction also carries one step of folding the ledger.
     pub(super) fn prepare(
         &self,
         batch: &Batch,
@@ -159,7 +163,8 @@ impl<S: Standby + Leases> Replica<S> {
             checkpoint.note_merged(before.revision, at + 1);
         }
         let ops = writes.len();
-        // Only the first link of a chain carries it, and no batch is split for its sake.
+        // The stray-write watermark goes only into the first transaction of a chain, and only if
+        // there is room: it must not cause a split.
         if let Some(verified) = self.tending.to_store().filter(|_| at == self.at)
             && ops < capacity(list_max(self.txn_ops_max))
         {
@@ -191,11 +196,12 @@ impl<S: Standby + Leases> Replica<S> {
         Ok((link, record, checkpoint))
     }
 
-    /// A transaction was applied in the standby's revision `at`.
+    /// Updates the in-memory state after a transaction was applied at standby revision `at`.
     pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, at: i64) {
         self.note_strayed(batch.change(), at);
         let before = std::mem::replace(&mut self.checkpoint, next);
-        // A link of a chain was prepared before it was known where the one before it landed.
+        // In a chain, `next` was built before the previous transaction's revision was known, so it
+        // may be missing merged revisions.
         if let Some(known) = before.merged() {
             self.checkpoint.add_merged(known);
         }
@@ -206,7 +212,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 }
 
-/// Seconds since 1970, as the records of a stream store times.
+/// Unix time in seconds, the format of timestamps in a stream's records.
 pub(crate) fn unix_now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())

@@ -1,4 +1,5 @@
-//! The differences between a range of the standby and the ledger. Pure.
+//! Compares a range of the standby's keys with the ledger. Used by the audit and by the repair of
+//! stray writes. Pure.
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};
@@ -12,15 +13,15 @@ use crate::pipeline::scope::Scope;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// As the standby names it.
+    /// The key's name in the standby.
     pub name: Bytes,
-    /// The key's name on the primary and its metadata in the ledger; None if it should not exist.
+    /// The key's name on the primary and its metadata in the ledger. `None` if it should not exist.
     pub expected: Option<(Bytes, KeyMeta)>,
     pub found: KeyMismatch,
 }
 
 impl Difference {
-    /// The key on the primary and its metadata, if a repair needs its value from elsewhere.
+    /// The key's name on the primary and its metadata, if a repair must fetch its value.
     pub(super) fn needs_value(&self) -> Option<&(Bytes, KeyMeta)> {
         let has_value = matches!(self.found, KeyMismatch::Leased(_));
         self.expected.as_ref().filter(|_| !has_value)
@@ -31,11 +32,12 @@ impl Difference {
 pub enum KeyMismatch {
     Nothing,
     OtherValue,
-    /// The right value, attached to a lease with which it would vanish.
+    /// The key has the right value, but is attached to a lease, which would delete it on expiry.
     Leased(Bytes),
 }
 
-/// Compares `seen`, which lies in one part of the scope, with all keys that the standby has there.
+/// Compares the ledger with `page`, which must contain all standby keys in `seen`. That range must
+/// lie within one part of the scope.
 #[must_use]
 pub fn differences(
     scope: &Scope,
@@ -68,8 +70,8 @@ pub fn differences(
     differences.collect()
 }
 
-/// The keys that the standby should have in a range, ascending: the name on the standby, the name
-/// on the primary, and the metadata.
+/// The keys that the standby should have in a range, in ascending order: the name in the standby,
+/// the name on the primary, and the metadata.
 pub fn known<'a>(
     scope: &'a Scope,
     state: &'a PrimaryState,

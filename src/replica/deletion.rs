@@ -1,17 +1,19 @@
-//! Deletes the keys of one entry that no transaction can name, in one revision of the standby. IO.
+//! Deletes more keys than fit into one transaction, in a single standby revision, by attaching them
+//! to a temporary lease and revoking it. The commit path uses this for an oversized entry that only
+//! deletes.
 //!
 //! ```text
-//! journals of the ledger; the checkpoint records the deletion       the keys are as before
-//! a lease of our own is granted, the keys are attached to it        the same values
-//! the checkpoint says that all of them are                          the entry is done from now on
-//! the lease is revoked                                              one revision: all are gone
-//! the checkpoint passes the entry
+//! 1. write the journals; the checkpoint records the deletion     keys are unchanged
+//! 2. grant a lease, and attach the keys to it                    values are unchanged
+//! 3. record in the checkpoint that all keys are attached         the entry counts as applied
+//! 4. revoke the lease                                            one revision deletes all keys
+//! 5. advance the checkpoint past the entry
 //! ```
 //!
-//! Whichever process takes the stream next goes on where the last one ended. Neither the grant nor
-//! the revoke has a guard, and both may arrive late: no other deletion has the same lease, and it
-//! is revoked only once every key is attached, when nothing else can become of them. The lease has
-//! a TTL of decades, so it never ends by itself.
+//! The next process to claim the stream resumes an interrupted deletion. The grant and the revoke
+//! have no guard and may arrive late. That is harmless: each deletion has its own lease, which is
+//! revoked only after all keys are attached, when the deletion is irreversible. The lease's TTL is
+//! decades long, so it never expires.
 
 use bytes::Bytes;
 
@@ -27,7 +29,7 @@ use crate::ledger::deletes_of;
 use crate::pipeline::plan::{Batch, UpdateOrigin, Write, list_max, nest};
 use crate::pipeline::reserved;
 
-/// In seconds; etcd takes up to 285 years.
+/// In seconds. etcd accepts up to 9,000,000,000 (285 years).
 const TTL: i64 = 1_000_000_000;
 const KEYS_AT_ONCE: usize = 10_000;
 
@@ -39,13 +41,14 @@ pub(super) struct Deleting<'a, S> {
 }
 
 impl<S: Standby + Leases> Deleting<'_, S> {
-    /// Does all that is left of the deletion that the checkpoint names, and writes the checkpoint
-    /// that is past it.
+    /// Completes the deletion that the checkpoint records, and advances the checkpoint past its
+    /// entry.
     pub(super) async fn finish(&mut self) -> Result<Written, WriteError> {
         let Some(deletion) = self.checkpoint.deletion.clone() else {
             return Ok(Written::default());
         };
-        // If a snapshot is due, it restores the keys that are deleted with the lease.
+        // If a snapshot is pending, skip attaching: the installation restores any key that the
+        // revoke deletes in error.
         if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
             self.attach(&deletion).await?;
         }
@@ -63,7 +66,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
             return self.note(Vec::new()).await.map(drop);
         };
         self.writer.call(lease, LeaseCall::Grant(TTL)).await?;
-        // A key that is gone already needs no deleting.
+        // Keys that are already missing need no deletion.
         let mut attaching = Attaching::new(doomed.into_iter().map(|key| (key, lease)).collect());
         while let Some(puts) = attaching.next_puts() {
             attaching.settle(self.note(puts).await.map(drop))?;
@@ -74,7 +77,7 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         self.note(Vec::new()).await.map(drop)
     }
 
-    /// The standby's keys that are to go, ascending; None if the journals are damaged.
+    /// The standby keys to delete, in ascending order. `None` if the journals are damaged.
     async fn doomed(&mut self, deletion: &Deletion) -> Result<Option<Vec<Bytes>>, WriteError> {
         let mut deletes = Vec::new();
         for number in self.checkpoint.ledger.next_journal..deletion.next_journal {
@@ -95,8 +98,8 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         self.keys_in(&ranges).await.map(Some)
     }
 
-    /// The keys in these ranges. Keys between them are read, too, but for
-    /// long stretches.
+    /// Lists the keys in `ranges`. Pages also cover the keys between the ranges, but long gaps are
+    /// skipped.
     async fn keys_in(&mut self, ranges: &RangeSet) -> Result<Vec<Bytes>, WriteError> {
         let mut keys = Vec::new();
         for part in self.options.scope.standby_ranges() {
@@ -120,11 +123,12 @@ impl<S: Standby + Leases> Deleting<'_, S> {
         Ok(keys)
     }
 
-    /// Writes with the checkpoint.
+    /// Commits `writes` together with the checkpoint.
     pub(super) async fn note(&mut self, writes: Vec<Write>) -> Result<Written, WriteError> {
         self.checkpoint.batch += 1;
         self.checkpoint.time = unix_now();
-        // This transaction and the end of the lease make events in revisions of their own.
+        // This transaction and the revoke each create a revision with events that the primary does
+        // not have there.
         let reached = self.writer.written_at().unwrap_or_default() + 2;
         self.checkpoint
             .note_merged(self.checkpoint.revision, reached);
@@ -137,7 +141,8 @@ impl<S: Standby + Leases> Deleting<'_, S> {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Writes an entry whose size the standby has `refused`, if the entry only deletes.
+    /// Applies an entry that the standby has `refused` as too large. Fails unless the entry only
+    /// deletes.
     pub(super) async fn delete_by_lease(
         &mut self,
         batch: &Batch,
@@ -172,7 +177,8 @@ impl<S: Standby + Leases> Replica<S> {
         };
         let mut journals = std::mem::take(&mut record.puts).into_iter().peekable();
         while let Some((key, journal)) = journals.next() {
-            // Nothing counts before all of them are there.
+            // The deletion is recorded with the last journal, so it takes effect only once all are
+            // stored.
             if journals.peek().is_none() {
                 deleting.checkpoint.deletion = Some(deletion.clone());
             }
@@ -186,7 +192,7 @@ impl<S: Standby + Leases> Replica<S> {
         self.ledger.recorded(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);
         self.report_merged(&before);
-        // Those before it were ours, too.
+        // The preceding revisions belong to this deletion, and must not count as foreign writes.
         self.at = self.at.max(written.revision - 1);
         self.note_revision(written.revision);
         Ok(written)

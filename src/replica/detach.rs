@@ -1,5 +1,5 @@
-//! Carries over the standby of an older version: its keys had leases that are no longer renewed.
-//! IO.
+//! Upgrades a standby written by an older release, which attached keys to leases. Those leases are
+//! no longer renewed, so the keys are detached when the stream is claimed.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,11 @@ use crate::text::Escape as _;
 const KEYS_MAX: usize = 100;
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Takes every key off its lease, with the value that it has. The leases are left to run out.
-    /// If one ended before, with keys that the ledger knows, a snapshot must bring them back.
+    /// Detaches every key from its lease, keeping its value, and lets the leases expire. If a lease
+    /// has already expired with keys that are in the ledger, requests a snapshot to restore them.
     ///
     /// # Cancel safety
-    /// Not cancel safe; the next process goes on.
+    /// Not cancel safe. The next instance resumes the work.
     pub(super) async fn detach_keys(&mut self) -> Result<(), CommitError> {
         let Some(ended) = self.checkpoint.detaching else {
             return Ok(());
@@ -73,7 +73,7 @@ impl<S: Standby + Leases> Replica<S> {
             .map(|key| Write::attach(key.clone(), LeaseId(0)));
         match self.repair(puts.collect()).await {
             Ok(()) => Ok(()),
-            // One ran out since it was read.
+            // One of the keys has expired since it was read.
             Err(CommitError::Standby(WriteError::Refused(Failure::Diverged(_)))) => {
                 missing.extend(keys.iter().cloned());
                 Ok(())
@@ -82,7 +82,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    /// The keys that had leases, but for those of one, under the standby's names.
+    /// The standby names of all leased keys in the ledger, except those of lease `ended`.
     fn leased_keys(&self, ended: LeaseId) -> BTreeSet<Bytes> {
         let leases = self.state().leases().filter(|(id, _)| *id != ended);
         let keys = leases.flat_map(|(_, lease)| Lease::keys(lease));

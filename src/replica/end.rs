@@ -1,4 +1,4 @@
-//! Why a replica stopped following.
+//! The reasons why `Replica::follow` returns, and how they map to halts and exit codes.
 
 use super::standby::Failure;
 use super::{CommitError, WriteError};
@@ -10,19 +10,19 @@ use crate::text::{Message, ToMessage};
 
 #[derive(Debug, thiserror::Error)]
 pub enum End {
-    /// It was told to; nothing is in flight.
+    /// Cancelled, with no write in flight.
     #[error("stopped")]
     Stopped,
-    /// It was told to, and the standby did not answer about the batch in flight in time. The next
-    /// process settles it by the checkpoint.
+    /// Cancelled, and the standby did not respond to the batch in flight in time. The next instance
+    /// learns the outcome from the checkpoint.
     #[error("stopped while the standby did not answer")]
     StoppedInFlight,
-    /// There are no more entries, and all are written.
+    /// The input channel was closed, and all entries are written.
     #[error("the input was closed")]
     Closed,
     #[error(transparent)]
     Pipeline(#[from] pipeline::PipelineError),
-    /// A member of the primary runs a release whose rules are not known.
+    /// A member of the primary runs an etcd version whose apply rules are unknown.
     #[error(transparent)]
     Version(#[from] UnknownVersion),
     #[error(transparent)]
@@ -30,13 +30,13 @@ pub enum End {
     #[error("entry {index} does not fit into a request of the standby: {failure}")]
     TooLarge {
         index: RaftIndex,
-        /// The standby's refusal, and a limit that would be high enough.
+        /// The standby's error, with a limit that would be sufficient.
         failure: Failure,
     },
 }
 
 impl End {
-    /// The halt that this end means; none for an end that was asked for.
+    /// The corresponding halt, or `None` if the stop was requested.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let exit = match self {
@@ -47,11 +47,12 @@ impl End {
         Some(Halt::new(exit, self))
     }
 
-    /// True if replication halts at an entry of the primary that the standby is missing.
+    /// True if replication halted at an entry that the standby is missing.
     pub(super) fn is_unapplied_entry(&self) -> bool {
         use pipeline::PipelineError::{Beyond, Gap};
         match self {
-            // The first is not wanted, and the source repairs the second.
+            // An entry beyond the requested revision is not wanted, and the source recovers from a
+            // gap.
             Self::Pipeline(Beyond { .. } | Gap { .. }) => false,
             Self::Pipeline(_) | Self::TooLarge { .. } => true,
             Self::Stopped

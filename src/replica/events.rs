@@ -1,11 +1,12 @@
-//! Whether a transaction keeps an aligned standby's history equal to the primary's. Pure.
+//! Decides whether a batch keeps an aligned standby's history identical to the primary's. If not,
+//! the commit path records the revision as merged. Pure.
 
 use crate::pipeline::plan::{Batch, Update, UpdateOrigin, Write};
 use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 
-/// True if a watch of the scope gets no events from the batch, or exactly those that the primary
-/// had in revision `at`.
+/// True if a watch on the scope gets either no events from the batch, or exactly the events of the
+/// primary's revision `at`.
 pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     let fits = |update: &Update| {
         let is_part = matches!(
@@ -18,7 +19,7 @@ pub(super) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     batch.updates().iter().all(fits) && !batch.repairs.iter().any(is_seen)
 }
 
-/// False for a write to our own keys, which no client watches.
+/// False for a write to etcd-syncer's reserved keys, which no client watches.
 pub(super) fn is_seen(write: &Write) -> bool {
     !write.first_key().starts_with(reserved::PREFIX.as_bytes())
 }

@@ -1,4 +1,5 @@
-//! Looks for a write in the primary's history, for an entry that the rules leave open. IO.
+//! Looks up a write in the primary's MVCC history when the apply rules cannot determine an entry's
+//! outcome. The replication loop passes the result to the resolver.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::etcd::ids::{ClusterId, LeaseId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, Evidence, KeyMeta, PrimaryState};
 
-/// An election is over by then.
+/// Long enough for a leader election.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl<S> Replica<S> {
@@ -26,7 +27,7 @@ impl<S> Replica<S> {
     }
 }
 
-/// Asks every member. Fails if none answers or two disagree.
+/// Queries every member. Fails if none responds, or if two disagree.
 async fn find(
     members: &Members,
     primary: ClusterId,
@@ -66,7 +67,7 @@ async fn ask(
     state: &PrimaryState,
     write: &Change,
 ) -> Result<(bool, RaftIndex), Failure> {
-    // Linearizable, so the member has applied the entry.
+    // The read is linearizable, so the member has applied the entry.
     let (about, held) = (member.about().await?, state.position().revision.0);
     if about.cluster != primary || about.revision < held {
         let why = format!("{} has another history", member.endpoint());

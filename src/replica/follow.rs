@@ -1,12 +1,13 @@
-//! Follows the primary: committed entries in, batches written, durable index out. IO.
+//! The replication loop: receives committed entries from a source, writes them to the standby in
+//! batches, and reports the durable index. Audits, repairs and padding run between batches.
 //!
-//! One write is in flight at a time. Entries that arrive meanwhile become the next batch: a low
-//! load makes small batches with little delay, a high load large ones, and no change of a key waits
-//! on a timer. An aligned standby gets a batch for each revision, and several of them in a chain.
+//! One write is in flight at a time. Entries that arrive meanwhile form the next batch, so batches
+//! are small and prompt under low load and large under high load, and no key change waits for a
+//! timer. An aligned standby gets one batch per revision, several of them in a chain.
 //!
-//! A batch that changes users waits until the standby has them: the checkpoint must not pass data
-//! that exists only in its entries, such as a password hash. A new user costs the standby one hash
-//! of some 60 ms, every other change a commit.
+//! A batch with auth changes waits until the standby has them: the checkpoint must not pass data
+//! that exists only in its entries, such as a password hash. Adding a user costs the standby one
+//! password hash (about 60 ms); any other auth change costs one commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,33 +32,32 @@ use crate::pipeline::{self, Alignment, CommittedEntry, Feed, Judge, Polled};
 
 #[derive(Debug)]
 pub struct Input<T = CommittedEntry> {
-    /// Not bounded in number: entries count against the learner's limit in bytes until they are
-    /// durable.
+    /// Unbounded, because entries count against the learner's byte limit until they are durable.
     pub entries: mpsc::UnboundedReceiver<Vec<T>>,
-    /// The last index that is durable in the standby.
+    /// The last index that is stored in the standby.
     pub durable: watch::Sender<RaftIndex>,
-    /// The primary's client URLs, if they are known, for values that another client has changed.
+    /// The primary's client endpoints, if known. Used for lookups, and for the values to repair.
     pub primary: Option<Members>,
     pub judge: watch::Receiver<Result<Judge, UnknownVersion>>,
-    /// Notified while a leader or a command waits for the standby to have all there is. Without it
-    /// a second is the longest that an entry waits for the next revision.
+    /// Notified while a leader or a command waits for the standby to have all entries. If `None`, a
+    /// deferred entry waits at most one second for the next revision.
     pub hurry: Option<Arc<Notify>>,
 }
 
-/// How long a batch in flight may keep a process that was told to stop.
+/// How long shutdown waits for the batch in flight.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often a replica that writes nothing makes sure that the stream is still its own.
+/// How often an idle replica verifies that no other process has written the checkpoint.
 const FENCE_PERIOD: Duration = Duration::from_secs(3);
 
-/// How long an entry waits for the next revision without [`Input::hurry`].
+/// How long a deferred entry waits for the next revision without [`Input::hurry`].
 const HURRIED_AFTER: Duration = Duration::from_secs(1);
 
 /// The deadlines that apply while no entry arrives.
 struct Due {
-    /// The next look at whether the stream is still ours.
+    /// When to verify the checkpoint next.
     fence: Instant,
-    /// When to write the updates that wait for a revision, if there are any.
+    /// When to write the deferred updates, if there are any.
     held: Option<Instant>,
 }
 
@@ -71,10 +71,10 @@ impl Due {
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Writes entries until there are no more, or it cannot go on.
+    /// Replicates entries until the input is closed, `stop` is cancelled, or an error occurs.
     ///
     /// # Cancel safety
-    /// Not cancel safe; use `stop`, which lets the batch in flight finish.
+    /// Not cancel safe. Use `stop`, which lets the batch in flight finish.
     pub async fn follow(&mut self, mut input: Input<impl Feed>, stop: &CancellationToken) -> End {
         input.judge.mark_changed();
         self.show();
@@ -112,7 +112,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.write_held(stop).await?;
             return Err(End::Stopped);
         }
-        // Entries may come and lead to no write, as of a primary that is frozen.
+        // Entries can arrive without causing a write, for example from a frozen primary.
         if due.fence <= Instant::now() {
             self.unless_taken_over(stop).await?;
             due.fence = Instant::now() + FENCE_PERIOD;
@@ -149,7 +149,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 let asking = Box::pin(self.ask_primary(input.primary.as_ref(), *write));
                 stop.run_until_cancelled(asking).await.ok_or(End::Stopped)
             }
-            // The source that closed the input waits for the end, perhaps with a snapshot.
+            // No padding once the input is closed: the source may be waiting with a snapshot.
             Polled::Idle | Polled::Hold(_) if is_open && self.is_owing() => {
                 self.pay_some(stop).await
             }
@@ -159,7 +159,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 if time.is_none() {
                     self.cover().await;
                 }
-                // A stream has begun once the standby holds an entry.
+                // Limit the wait: a stream counts as started only once the standby has an entry.
                 let is_first = self.checkpoint.index == RaftIndex(0);
                 if let Some(time) = time.or(is_first.then_some(HURRIED_AFTER)) {
                     due.held.get_or_insert_with(|| Instant::now() + time);
@@ -169,8 +169,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Asks the pipeline for the next step, and reports disagreements and members of unknown
-    /// release.
+    /// Polls the pipeline for the next step, and reports disagreements and members of unknown
+    /// version.
     fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::PipelineError> {
         self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
@@ -181,7 +181,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         polled
     }
 
-    /// A share of the work of idle moments, as a busy primary leaves none.
+    /// Does a slice of the idle-time work, because a busy primary leaves no idle time.
     async fn between_batches(&mut self, stop: &CancellationToken) -> Result<(), End> {
         if self.is_owing() {
             self.pay_some(stop).await?;
@@ -196,7 +196,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Picks up new information on how the primary applies entries.
+    /// Passes changes of the primary's apply rules to the pipeline.
     fn take_judge(&mut self, input: &mut Input<impl Feed>) -> Result<(), UnknownVersion> {
         if input.judge.has_changed().unwrap_or(false) {
             let judge = input.judge.borrow_and_update().clone()?;
@@ -214,7 +214,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     ) -> Result<(), End> {
         let holds = !self.pipeline.open().is_empty();
         tokio::select! {
-            // Updates that are held back are still written.
+            // The next iteration writes the deferred updates before it stops.
             () = stop.cancelled() => {}
             entries = input.entries.recv() => match entries {
                 Some(entries) => self.pipeline.push(entries),
@@ -229,7 +229,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             () = at(self.doubts.due()), if input.primary.is_some() && self.can_correct_ttls() => {}
             Ok(()) = input.judge.changed() => input.judge.mark_changed(),
             () = tokio::time::sleep_until(due.fence) => {}
-            // Entries are blocked, as by a member of unknown version. A promotion must know.
+            // Entries are blocked, for example by a member of unknown version. A promotion must
+            // report them as lost.
             () = tokio::time::sleep(UNAPPLIED_CHECK_EVERY), if self.pipeline.queued() > 0 => {
                 if self.is_hurried().await {
                     tokio::select! {
@@ -242,16 +243,17 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Before stopping, writes the updates that wait for the next revision without one.
+    /// On shutdown, writes the deferred updates without waiting for the next revision.
     async fn write_held(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        // Entries that changed nothing come again with the log, and are not worth a revision that
-        // the primary does not have.
+        // Entries without an effect are received again from the log, and do not justify a revision
+        // that the primary does not have.
         let is_worth = |update: &Update| !self.checkpoint.is_aligned() || !update.change.is_empty();
         if !self.pipeline.open().iter().any(is_worth) {
             return Ok(());
         }
         self.pipeline.write_all();
-        // A batch with users is left to the next process: they would have to come first.
+        // Leave a batch with auth changes to the next instance: they would have to be applied
+        // first.
         if let Polled::Batch(batch) = self.pipeline.poll()?
             && !batch.change().has_users()
         {
@@ -260,11 +262,11 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Reads values that an entry asks for.
+    /// Reads from the standby the values that the resolver needs for an entry.
     async fn provide(&mut self, keys: Vec<Bytes>, stop: &CancellationToken) -> Result<(), End> {
         let mut values = Vec::new();
         for key in keys {
-            // While the standby is down this waits, and nothing is lost by leaving it.
+            // This waits while the standby is down. Cancelling it loses nothing.
             let value = tokio::select! {
                 value = self.writer.value(&key) => value?,
                 () = stop.cancelled() => return Err(End::Stopped),
@@ -275,10 +277,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// The alignment for the next batch: a backlog that would take too long is merged.
+    /// The alignment for the next batch. Switches to merging if exact replay is too slow.
     async fn next_alignment(&mut self) -> Option<Alignment> {
         let alignment = self.alignment()?;
-        // Asked also while revisions are owed, to notice the end of the backlog.
+        // Also consult the policy while padding is owed, so that it sees the backlog end.
         Some(
             match (self.decide_merge(self.pipeline.queued()).await, alignment) {
                 (Decision::MergedFully, _) => Alignment::Late,
@@ -288,7 +290,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         )
     }
 
-    /// Writes a batch. If it is the standby's next revision, the waiting ones go with it.
+    /// Writes a batch. If it is the standby's next revision, queued revisions are chained to it.
     async fn write_next(
         &mut self,
         batch: Batch,
@@ -313,7 +315,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         let entries = chain.batches.iter().map(|it| it.updates().len()).sum();
         self.write(chain.batches, stop).await?;
-        // A write that took all there was is not as large as it could be, and so seems slow.
+        // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
         if self.pipeline.queued() > 0 {
             let (now, took) = (Instant::now().into_std(), started.elapsed());
             match alignment {
@@ -327,7 +329,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Makes some of the revisions that are owed. Each is guarded, so they can be left in flight.
+    /// Writes one round of padding. Safe to cancel: each write is guarded by the checkpoint.
     async fn pay_some(&mut self, stop: &CancellationToken) -> Result<(), End> {
         let paid = stop.run_until_cancelled(self.pay()).await;
         self.show();
@@ -360,7 +362,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// A process that was told to stop does not wait for ever.
+    /// Commits batches, but gives up `STOP_PATIENCE` after `stop` is cancelled.
     pub(super) async fn unless_stuck(
         &mut self,
         batches: Vec<Batch>,
@@ -377,7 +379,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(written?)
     }
 
-    /// Another process may have moved the checkpoint while there was nothing to write.
+    /// Fails if another process wrote the checkpoint while this one had nothing to write.
     async fn unless_taken_over(&mut self, stop: &CancellationToken) -> Result<(), End> {
         tokio::select! {
             checked = self.check_fence() => Ok(checked?),
@@ -385,7 +387,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Finishes the auth changes that an earlier process left undone, or lacked the means for.
+    /// Applies the auth changes that an earlier instance did not finish, or was unable to make.
     async fn begin_auth(&mut self, stop: &CancellationToken) -> Result<(), End> {
         if self.state().auth().is_used() {
             self.bring_auth(stop).await?;
@@ -393,16 +395,16 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.note_not_carried(stop).await
     }
 
-    /// Brings users and roles of the standby to those of the state.
+    /// Makes the standby's users and roles match the primary state.
     async fn bring_auth(&mut self, stop: &CancellationToken) -> Result<(), End> {
-        // Half of it is no harm: the next process begins before the entries that led here.
+        // Safe to cancel: the next instance resumes before the entries that made these changes.
         tokio::select! {
             done = self.reconcile() => Ok(done?),
             () = stop.cancelled() => Err(End::Stopped),
         }
     }
 
-    /// Notes in the ledger whose password the standby lacks, if that changed without a batch.
+    /// Records in the ledger whose passwords the standby is missing, if no batch has done so.
     async fn note_not_carried(&mut self, stop: &CancellationToken) -> Result<(), End> {
         if self.ledger.has_news() {
             self.unless_stuck(vec![self.batch(None)], stop).await?;
@@ -412,7 +414,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Carries a compaction of the primary over. One that fails is tried again with the next batch.
+    /// Replicates a compaction of the primary. A failed one is retried after the next batch.
     pub(super) async fn compact(&mut self) {
         let to = self.checkpoint.compact_revision;
         if let Some(revision) = self.writer.written_at() {
@@ -446,7 +448,7 @@ impl<S: Standby + Leases> Replica<S> {
     }
 }
 
-/// Waits until the process was told to stop, and as long again as a write in flight may take then.
+/// Completes `STOP_PATIENCE` after `stop` is cancelled.
 async fn out_of_patience(stop: &CancellationToken) {
     stop.cancelled().await;
     tokio::time::sleep(STOP_PATIENCE).await;
@@ -459,7 +461,7 @@ async fn hurried(hurry: Option<&Notify>) {
     }
 }
 
-/// Waits until then; without a time for ever.
+/// Sleeps until `time`, or forever if it is `None`.
 async fn at(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,

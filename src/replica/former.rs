@@ -1,12 +1,12 @@
-//! Revokes the leases that release 61993ad left in the standby. IO.
+//! Revokes the leases that release 61993ad left in the standby. The replication loop calls this
+//! while idle, and after each batch that leaves no backlog.
 //!
-//! They have the ids of the primary's leases and a TTL of their own. etcd cannot change a TTL, so a
-//! promotion must revoke each one before it can grant it, and etcd commits to its disk for each
-//! revoke, however many are in flight. The stream does that work ahead: while it is idle, and after
-//! each batch that leaves no backlog.
+//! Those leases have the primary's ids but a different TTL. etcd cannot change a TTL, so a
+//! promotion would have to revoke each lease before granting it, and etcd commits to disk for each
+//! revoke, however many are in flight. Revoking them in advance keeps the promotion short.
 //!
-//! It revokes one at a time, as a revoke has no guard: one that arrives after a promotion would
-//! delete the keys of a live lease.
+//! Leases are revoked one at a time, because a revoke has no guard: one that arrived after a
+//! promotion would delete the keys of a live lease.
 
 use super::standby::{Leases, Standby};
 use super::ttls::RAISED_MAX;
@@ -16,7 +16,8 @@ use crate::pipeline::resolve::Lease;
 use crate::pipeline::scope::Prefixes;
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Lists the candidates. In a standby with clients of its own they are left to expire.
+    /// Lists the candidates. If the standby may have clients of its own, the leases are left to
+    /// expire instead.
     pub(super) async fn find_former_leases(&mut self) {
         if *self.options.scope.prefixes() != Prefixes::default() || self.state().leases().len() == 0
         {
@@ -39,16 +40,16 @@ impl<S: Standby + Leases> Replica<S> {
         }
     }
 
-    /// Revokes the next one, if any is left.
+    /// Revokes the next candidate, if there is one.
     pub(super) async fn end_former_lease(&mut self) -> Result<(), WriteError> {
         let Some(lease) = self.former.pop() else {
             return Ok(());
         };
         let ttl = self.state().lease(lease).map_or(0, Lease::ttl);
-        // Without an answer it is left to run out.
+        // If the query fails, the lease is left to expire.
         let looked = self.writer.standby().look(&[lease]).await;
         let found = looked.unwrap_or_default().into_iter().flatten().next();
-        // A switch-over grants them with the primary's TTL.
+        // Keep a lease with the primary's TTL: a switchover may have granted it in advance.
         if found.is_some_and(|found| !found.has_keys && found.ttl > ttl.max(RAISED_MAX)) {
             self.writer.call(lease, LeaseCall::Revoke).await?;
         }

@@ -1,22 +1,24 @@
-//! Entries that wait for the next revision, since an aligned standby would get one of its own for
-//! them. IO.
+//! Reports progress while entries are deferred. The replication loop defers entries that create no
+//! revision, because writing them alone would put an aligned standby ahead of the primary.
 //!
-//! A lease without keys, a compaction, a member's start or a login shows in no key, so the standby
-//! is as good as up to date without them. They are written with the next revision, or once a
-//! command needs them there.
+//! Such entries (a lease without keys, a compaction, a member's start, a login) change no key, so
+//! the standby is effectively current without them. They are written with the next revision, or
+//! when a command needs them.
 
 use super::Replica;
 use super::standby::{Auth, Failure, Leases, Standby};
 use crate::etcd::ids::MemberId;
 use crate::pipeline::question;
 
-/// How long an answer can be found, in seconds. It must outlive the patience of a switch-over.
+/// TTL in seconds of the lease that answers a probe. Must exceed the time that a switchover waits
+/// for the answer.
 const ANSWER_TTL: i64 = 15;
-/// An endpoint that has just failed is left for another one.
+/// Each retry uses another endpoint.
 const ATTEMPTS: usize = 3;
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Says that nothing is missing but such entries, to all who want to know.
+    /// Publishes that only deferred entries are unwritten, and answers the liveness probes among
+    /// them.
     pub(super) async fn cover(&mut self) {
         let open = self.pipeline.open();
         let covered = open
@@ -36,7 +38,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Answers a switch-over without a revision.
+    /// Answers a switchover's liveness probe by granting a lease, which creates no revision.
     async fn answer(&mut self, question: MemberId) {
         let answer = [(question::answer(question), ANSWER_TTL)];
         for _ in 0..ATTEMPTS {
@@ -51,14 +53,14 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Publishes the members that must be asked for their release.
+    /// Publishes the members whose etcd version must be queried.
     pub(super) fn show_unknown(&self) {
         let unknown = self.pipeline.resolver.unknown_members();
         show_news(&self.shown.unknown, unknown);
     }
 }
 
-/// Wakes the receivers only if the value is another one, and returns whether it is.
+/// Sets the value and notifies receivers only if it changed. Returns whether it did.
 fn show_news<T: PartialEq>(shown: &tokio::sync::watch::Sender<T>, value: T) -> bool {
     shown.send_if_modified(|known| std::mem::replace(known, value) != *known)
 }

@@ -1,7 +1,8 @@
-//! Leases that clients of the primary have, kept alive in the standby until the clients come.
+//! Grants the primary's leases in the standby, and keeps them alive until the clients have moved
+//! there. Used by promotion and switchover.
 //!
-//! They are granted while clients still write to the primary, and renewed from then on, so the time
-//! in which no client can write does not depend on their number.
+//! A switchover grants them while the primary still accepts writes, so that the write downtime does
+//! not depend on the number of leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,14 +14,14 @@ use tokio::time::Instant;
 use super::standby::{Failure, Leases};
 use crate::etcd::ids::LeaseId;
 
-/// Grants before those that are due are renewed again: some 0.4 s.
+/// Grants between two rounds of renewals; they take about 0.4 s.
 const GRANTS_AT_ONCE: usize = 4_096;
-/// Attempts at leases that another process grants at the same time.
+/// Attempts while another process grants the same leases.
 const PASSES_MAX: usize = 5;
-/// Between two looks at which leases are due.
+/// How often to check which leases are due for renewal.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Leases with the times of their last renewal. Clones are one list.
+/// The leases being kept alive, with the times of their last renewal. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Kept(Arc<Mutex<Book>>);
 
@@ -31,7 +32,7 @@ struct Book(BTreeMap<LeaseId, Renewed>);
 #[derive(Clone, Copy, Debug)]
 struct Renewed {
     ttl: Duration,
-    /// None if another process renewed it last.
+    /// `None` if another process renewed the lease last.
     at: Option<Instant>,
 }
 
@@ -42,14 +43,15 @@ impl Renewed {
 }
 
 impl Book {
-    /// Those of which a third of the time has passed, as for a client, the first to end first.
+    /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
+    /// overdue come first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
         let all = self.0.iter().map(|(id, it)| (it.due_at(), it.ttl, *id));
         let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
         due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
 
-    /// False also if the primary has granted that id again since, with another TTL.
+    /// Also false if the primary has since granted the same id with a different TTL.
     fn has(&self, lease: LeaseId, ttl: i64) -> bool {
         let kept = self.0.get(&lease);
         kept.is_some_and(|kept| kept.ttl.as_secs() == ttl.unsigned_abs())
@@ -60,7 +62,7 @@ impl Book {
         self.0.insert(lease, Renewed { ttl, at });
     }
 
-    /// Records the results of the renewals sent `at`; returns how many leases are gone.
+    /// Records the results of the renewals sent at `at`. Returns the number of expired leases.
     fn renewed(&mut self, leases: &[LeaseId], ttls: &[Option<i64>], at: Instant) -> usize {
         for (lease, ttl) in leases.iter().zip(ttls) {
             match (ttl, self.0.get_mut(lease)) {
@@ -75,7 +77,7 @@ impl Book {
 
 impl Kept {
     fn book(&self) -> MutexGuard<'_, Book> {
-        // Its holders leave it whole at every line.
+        // Critical sections never leave the map inconsistent, so poisoning is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,7 +86,7 @@ impl Kept {
         self.book().0.len()
     }
 
-    /// Keeps leases that exist, and were renewed at an unknown time.
+    /// Starts keeping existing leases alive, whose last renewal time is unknown.
     pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         let mut book = self.book();
         for (lease, ttl) in leases {
@@ -92,18 +94,18 @@ impl Kept {
         }
     }
 
-    /// Makes sure that the standby has these leases with these TTLs in seconds; those that it has
-    /// besides.
+    /// Ensures that the standby has the `wanted` leases with their TTLs in seconds. Returns the
+    /// other leases in the standby.
     ///
     /// # Errors
-    /// The first failure; the same call goes on where this one ended.
+    /// The first failure. Repeating the call resumes the work.
     pub async fn grant<S: Leases>(
         &self,
         standby: &mut S,
         wanted: &BTreeMap<LeaseId, i64>,
     ) -> Result<BTreeSet<LeaseId>, Failure> {
-        // A running process of release 61993ad grants a revoked lease again, with its own TTL,
-        // before it notices the fence. The next pass replaces that lease.
+        // A running instance of release 61993ad grants a revoked lease again, with its own TTL,
+        // until it notices that it is fenced. The next pass replaces that lease.
         for _ in 0..PASSES_MAX {
             if let Some(others) = self.grant_missing(standby, wanted).await? {
                 return Ok(others);
@@ -113,7 +115,7 @@ impl Kept {
         Err(Failure::NotApplied(why.to_owned()))
     }
 
-    /// One pass of [`Self::grant`]; None if another process granted one of the leases first.
+    /// One pass of [`Self::grant`]. `None` if another process granted one of the leases first.
     async fn grant_missing<S: Leases>(
         &self,
         standby: &mut S,
@@ -131,11 +133,11 @@ impl Kept {
         for lease in self.judge(standby, wanted, &strange).await? {
             there.remove(&lease);
         }
-        // Those that an interrupted command left may be about to end, with their keys.
+        // Leases left by an interrupted command may be about to expire with their keys.
         self.renew(standby).await?;
         let missing = wanted.iter().filter(|(id, _)| !there.contains(id));
         let mut missing: Vec<(LeaseId, i64)> = missing.map(|(id, ttl)| (*id, *ttl)).collect();
-        // The shortest last, as they run out first.
+        // Grant the shortest TTLs last, because they expire first.
         missing.sort_by_key(|(id, ttl)| (std::cmp::Reverse(*ttl), *id));
         for part in missing.chunks(GRANTS_AT_ONCE) {
             let at = Instant::now();
@@ -157,9 +159,10 @@ impl Kept {
         Ok(is_complete.then_some(there))
     }
 
-    /// Looks at other leases under the ids of the primary's. One without keys and with another TTL
-    /// is an earlier grant or that of an older version, and ended. One with keys is shared with
-    /// clients of another stream, who chose the same id. Returns those that have ended.
+    /// Examines existing leases that have a wanted id but are not being kept. A lease without keys
+    /// and with a different TTL is from an earlier grant or an older release, and is revoked. A
+    /// lease with keys is shared with another stream's clients, which chose the same id. Returns
+    /// the leases that no longer exist.
     async fn judge<S: Leases>(
         &self,
         standby: &mut S,
@@ -181,7 +184,7 @@ impl Kept {
         Ok(ended)
     }
 
-    /// Renews those that are due; how many are gone.
+    /// Renews the leases that are due. Returns the number of expired leases.
     pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<usize, Failure> {
         let now = Instant::now();
         let due = self.book().due(now);
@@ -192,7 +195,7 @@ impl Kept {
         Ok(self.book().renewed(&due, &ttls, now))
     }
 
-    /// Renews them until the standby fails to answer.
+    /// Keeps renewing the leases until a request fails.
     pub async fn keep_alive<S: Leases>(&self, standby: &mut S) -> Failure {
         loop {
             if let Err(failure) = self.renew(standby).await {
@@ -208,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leases_are_renewed_like_a_client_does() {
+    fn leases_are_renewed_after_a_third_of_their_ttl() {
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
         let mut book = Book::default();

@@ -1,5 +1,6 @@
-//! Attaches keys to leases, or takes them off, with the values that they have: as many in one
-//! transaction as a request can hold. Pure.
+//! Splits the puts that attach keys to leases, or detach them, into transactions that fit a
+//! request. The puts keep the keys' values. Used by promotion, rejoining, shared keys and bulk
+//! deletes. Pure.
 
 use bytes::Bytes;
 
@@ -8,22 +9,24 @@ use super::standby::Failure;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::plan::Write;
 
-/// Keys in one transaction, and bytes of their names. So many need one level of nesting by default.
+/// Limits per transaction on the number of keys and their total bytes. With etcd's default
+/// `--max-txn-ops`, this many keys need one level of nesting.
 const KEYS_MAX: usize = 3_900;
 const KEYS_BYTES_MAX: usize = 512 << 10;
-/// The overhead of a put in a request, on top of its key.
+/// Encoding overhead of a put, in addition to its key.
 const PUT_BYTES: usize = 40;
 
-/// The caller writes [`Self::next_puts`] and reports to [`Self::settle`], until no puts are left.
+/// The caller writes [`Self::next_puts`] and passes the result to [`Self::settle`], until no puts
+/// are left.
 pub(super) struct Attaching {
-    /// The next one last.
+    /// A stack: the next part is last.
     parts: Vec<Vec<(Bytes, LeaseId)>>,
-    /// Keys that the standby does not have.
+    /// Keys that do not exist in the standby.
     pub(super) missing: Vec<Bytes>,
 }
 
 impl Attaching {
-    /// Lease 0 takes a key off its lease.
+    /// Lease 0 detaches a key.
     pub(super) fn new(keys: Vec<(Bytes, LeaseId)>) -> Self {
         Self {
             parts: parts(keys).into_iter().rev().collect(),
@@ -36,7 +39,9 @@ impl Attaching {
         Some(keys.map(|(key, lease)| Write::attach(key, lease)).collect())
     }
 
-    /// Passes on an error that is not about a missing key or the size.
+    /// Takes the result of writing the current part. etcd rejects the whole transaction if one
+    /// `ignore_value` put has no key, so the part is halved until that key is isolated, and also if
+    /// it is too large. Other errors are returned.
     pub(super) fn settle(&mut self, written: Result<(), WriteError>) -> Result<(), WriteError> {
         let mut part = self.parts.pop().unwrap_or_default();
         match written {
@@ -55,7 +60,7 @@ impl Attaching {
     }
 }
 
-/// Parts that fit into one request each.
+/// Splits keys into parts that each fit into one request.
 fn parts(keys: Vec<(Bytes, LeaseId)>) -> Vec<Vec<(Bytes, LeaseId)>> {
     let mut parts: Vec<Vec<_>> = Vec::new();
     let mut bytes = 0;

@@ -1,9 +1,10 @@
-//! Decides whether an aligned standby gets its backlog one revision at a time, or merged. Pure.
+//! The policy that decides whether an aligned standby's backlog is replayed exactly, one revision
+//! at a time, or merged. Pure.
 //!
-//! Merging is many times as fast, and gives the standby another history. A backlog exists only in
-//! the primary, so by default data comes first: see [`ReplayLimit`]. Soon after a merge the next
-//! one starts earlier. A promotion compacts the exact revisions between two merges, too, so they
-//! are not worth their lag.
+//! Merging is many times faster, but makes the standby's history differ from the primary's. A
+//! backlog is lost if the primary fails, so the default favours low lag: see [`ReplayLimit`].
+//! Shortly after a merge the threshold is lower, because a promotion also compacts the exact
+//! revisions between two merges, so they do not justify their lag.
 
 use std::time::{Duration, Instant};
 
@@ -12,33 +13,34 @@ use super::pace::Pace;
 /// The value of `--exact-replay-max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayLimit {
-    /// One second, or until the deadline that an outage has earned.
+    /// One second, or until the replay deadline that is set after an outage.
     Auto,
     Fixed(Duration),
 }
 
 /// The lag that exact replay may add to live traffic by default.
 const LIVE_LAG_MAX: Duration = Duration::from_secs(1);
-/// The same within [`RECENTLY`] of a merge.
+/// The lag that exact replay may add within [`RECENTLY`] of a merge.
 const LAG_AFTER_MERGE_MAX: Duration = Duration::from_millis(250);
 const RECENTLY: Duration = Duration::from_secs(3);
 
-/// Under a fixed limit, so few entries are never merged.
+/// With a fixed limit, a backlog of up to this many entries is never merged.
 const FEW: usize = 500;
-/// Time between two estimates.
+/// Minimum time between two estimates.
 const ESTIMATE_EVERY: Duration = Duration::from_millis(100);
-/// A backlog that exceeds a fixed limit at this age came at once, as after an outage. One that
-/// grows slowly gets half the limit first: the standby may be slow for just a few seconds.
+/// A backlog that exceeds a fixed limit within this time arrived all at once, as after an outage,
+/// and is merged immediately. One that grows slowly is tolerated for half the limit, because the
+/// standby may be slow for only a few seconds.
 const AT_ONCE: Duration = Duration::from_secs(2);
-/// Under a fixed limit, a backlog so soon after a merge and its padding is of the same burst.
+/// With a fixed limit, a backlog this soon after a merge and its padding belongs to the same burst.
 const SAME_BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Merging {
     exact: Pace,
-    /// The longest chain when `exact` was measured.
+    /// The maximum chain length at the time `exact` was measured.
     chain_len_max: usize,
-    /// Of merged batches that keep the create revisions of keys apart.
+    /// The rate of merged batches that still end where a key is deleted and created again.
     merged: Pace,
     stage: Stage,
     estimated: Option<Instant>,
@@ -50,7 +52,7 @@ enum Stage {
     Following,
     Behind(Instant),
     Merging,
-    /// Revisions were merged, or padding was owed, until then.
+    /// The last time at which revisions were merged or padding was owed.
     Merged(Instant),
 }
 
@@ -58,40 +60,43 @@ enum Stage {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backlog {
     pub(super) now: Instant,
-    /// Entries or revisions that are received and not written.
+    /// Entries or revisions that are received but not written.
     pub(super) received: usize,
-    /// The same with those that the primary could not send yet, as far as they are known.
+    /// `received`, plus those that the primary is known to have but has not sent yet.
     pub(super) known: usize,
-    /// The standby lacks padding, so batches are merged anyway.
+    /// Padding is owed, so batches are merged in any case.
     pub(super) is_owing: bool,
-    /// Until when an outage allows exact replay.
+    /// The deadline for replaying the backlog of an outage exactly.
     pub(super) deadline: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Exact,
-    /// Exact replay takes so long, which may be too long for a command that waits.
+    /// Exact replay is within the limit and would take this long, which may still be too long for a
+    /// waiting command.
     Takes(Duration),
     /// Exact replay would exceed this limit. The caller [begins](Merging::begin) a merge.
     TooLong(Duration),
     Merged,
-    /// Even merged batches are too slow, as keys that are created end them. Merge those, too.
+    /// Merged batches are too slow as well, because keys that are created again end them. Merge
+    /// across those keys too.
     MergedFully,
 }
 
 impl Merging {
-    /// Entries were written one revision at a time, while more were waiting.
+    /// Records the duration of an exact write that left a backlog.
     pub(super) fn note_exact(&mut self, now: Instant, entries: usize, took: Duration) {
         self.exact.note(now, entries, took);
     }
 
-    /// The same for a merged batch, unless it was [merged fully](Decision::MergedFully).
+    /// Records the duration of a merged write, unless it was [merged fully](Decision::MergedFully).
     pub(super) fn note_merged(&mut self, now: Instant, entries: usize, took: Duration) {
         self.merged.note(now, entries, took);
     }
 
-    /// Ordered writes and the client API differ too much in speed to share measurements.
+    /// Discards the measurements when the write path changes: ordered writes and the client API
+    /// differ too much in speed.
     pub(super) fn note_chain_len_max(&mut self, len: usize) {
         if std::mem::replace(&mut self.chain_len_max, len) != len {
             self.exact = Pace::default();
@@ -102,7 +107,7 @@ impl Merging {
         self.stage = Stage::Merging;
     }
 
-    /// The next backlog is judged on its own.
+    /// Resets the policy, so that the next backlog is measured from scratch.
     pub(super) fn end(&mut self) {
         *self = Self::default();
     }
@@ -127,7 +132,7 @@ impl Merging {
         if backlog.is_owing {
             self.stage = Stage::Merged(now);
         }
-        // A merged batch may be a single revision, which leaves no padding owed.
+        // A merged batch can consist of one revision, and then leaves no padding owed.
         let is_unfinished = matches!(self.stage, Stage::Merging)
             && self.exact.time_for(now, received) > Some(LAG_AFTER_MERGE_MAX);
         if backlog.is_owing || is_unfinished {
@@ -147,7 +152,7 @@ impl Merging {
                 limit
             }
         };
-        // A single entry has nothing to be merged with.
+        // A single entry cannot be merged.
         match self.estimate(backlog).filter(|_| received > 1) {
             Some(time) if time > limit => Decision::TooLong(limit),
             Some(time) => Decision::Takes(time),
@@ -180,7 +185,7 @@ impl Merging {
         Decision::Exact
     }
 
-    /// How long exact replay would take; none if that is unknown, or was estimated just now.
+    /// The estimated duration of exact replay. `None` if it is unknown, or was estimated recently.
     fn estimate(&mut self, Backlog { now, known, .. }: Backlog) -> Option<Duration> {
         if self.estimated.is_some_and(|at| now - at < ESTIMATE_EVERY) {
             return None;
@@ -195,7 +200,7 @@ mod tests {
     use super::Decision::{Exact, Merged, MergedFully, Takes, TooLong};
     use super::*;
 
-    /// Milliseconds, entries waiting, whether padding is owed, and the expected decision.
+    /// Time in milliseconds, waiting entries, whether padding is owed, and the expected decision.
     type Step = (u64, usize, bool, Decision);
 
     const LIMIT: Duration = Duration::from_secs(30);
@@ -209,8 +214,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// On a standby that writes 1,000 entries a second exactly, and 5,000 merged. An outage allows
-    /// exact replay for the first `earned` milliseconds.
+    /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
+    /// merged. The outage deadline is `earned` milliseconds after the start.
     fn play(limit: ReplayLimit, earned: u64, steps: impl IntoIterator<Item = Step>) {
         let (mut merging, zero) = (Merging::default(), Instant::now());
         let mut is_measured = true;
@@ -267,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_that_grows_gets_half_a_fixed_limit() {
+    fn growing_backlog_is_tolerated_for_half_a_fixed_limit() {
         let steps = [
             (0, 600, false, Exact),
             (14_000, 40_000, false, Takes(Duration::from_secs(40))),

@@ -1,10 +1,10 @@
-//! Histograms of batches, filled where batches are written.
+//! Prometheus histograms of batch duration and size, updated after each write.
 
 use super::view::BatchView;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    /// Seconds from sending a batch to knowing that it is in the standby.
+    /// Seconds from sending a batch until the standby confirms it.
     pub txn_seconds: prometheus::Histogram,
     pub batch_ops: prometheus::Histogram,
 }
@@ -16,7 +16,7 @@ impl Metrics {
         self.batch_ops.observe(ops.map_or(f64::MAX, f64::from));
     }
 
-    /// Creates and registers them.
+    /// Creates the histograms and adds them to `registry`.
     pub fn register(registry: &prometheus::Registry) -> prometheus::Result<Self> {
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
             let options = prometheus::HistogramOpts::new(name, help).buckets(buckets);

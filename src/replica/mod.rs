@@ -1,4 +1,5 @@
-//! The standby, and the one way to write to it. IO.
+//! The only writer of the standby. Every source and every command that changes replicated data goes
+//! through a `Replica`.
 //!
 //! ```text
 //! Claimable::search -> Claimable::take -> Replica
@@ -7,13 +8,18 @@
 //!   Replica::apply    one update ---------+
 //! ```
 //!
-//! Every transaction holds writes, their ledger records, and the next checkpoint. Users and roles,
-//! which no transaction carries, are brought from state to state before the checkpoint passes the
-//! entry that changed them.
+//! Each transaction contains the writes, their ledger records and the next checkpoint. Users and
+//! roles cannot be part of a transaction, so they are reconciled by state before the checkpoint
+//! passes the entry that changed them.
 //!
-//! The standby's keys have no leases: the ledger knows which key belongs to which lease, and the
-//! end of a lease deletes its keys in the batch. Only an entry that deletes more of them than one
-//! transaction can name attaches them to a lease, for the moment before they go (`deletion`).
+//! Keys in the standby have no leases. The ledger records which key belongs to which lease, and the
+//! revocation of a lease becomes deletes in the batch. The exception is an entry that deletes more
+//! keys than fit into one transaction: those keys are attached to a temporary lease, which is then
+//! revoked.
+//!
+//! Around this write path, the directory contains the lock between instances, the checks before the
+//! first write (`claim`), snapshot installation, revision alignment, the audit and repair of the
+//! standby's keys, lookups on the primary, promotion, and upgrades from older releases.
 
 mod ahead;
 mod align;
@@ -111,46 +117,48 @@ pub struct ReplicaOptions {
     pub batch_bytes_max: usize,
     pub compaction: CompactionPolicy,
     pub revisions: Revisions,
-    /// An aligned standby gets a backlog merged that would take longer one revision at a time.
+    /// An aligned standby's backlog is merged if exact replay would take longer than this.
     pub exact_replay_max: ReplayLimit,
-    /// How often the standby's keys are compared with the ledger, if ever.
+    /// Interval of the audit, which compares the standby's keys with the ledger. `None` disables
+    /// it.
     pub check_every: Option<Duration>,
-    /// Where stray writes are saved before their repair. Without it they are not looked for.
+    /// The file in which stray writes are saved before they are repaired. `None` disables
+    /// monitoring for them.
     pub stray_file: Option<PathBuf>,
-    /// Whether a snapshot is waited for after `resync`. A promotion takes the standby
-    /// as it is.
+    /// Whether to honour a pending `resync` by waiting for a snapshot. False for a promotion, which
+    /// uses the standby's current contents.
     pub obeys_resync: bool,
-    /// The name of our own user there, and how it gets in.
+    /// The name of etcd-syncer's user in the standby. `access` is how that user authenticates.
     pub user: String,
     pub access: Access,
 }
 
-/// A standby that this process alone may write, and all that is known of it.
+/// Exclusive write access to one stream of a standby, together with the stream's checkpoint, ledger
+/// and primary state.
 #[derive(Debug)]
 pub struct Replica<S> {
     writer: StreamWriter<S>,
-    /// As it was last written.
+    /// The checkpoint as last written.
     checkpoint: Checkpoint,
-    /// The standby's revision, as far as we know.
+    /// The standby's last known revision.
     at: i64,
-    /// Revisions that others made, as far as the standby is ahead by them.
+    /// Revisions created by other clients, capped at the standby's lead over the primary.
     others: i64,
-    /// Keys with a lease that were created in another revision than on the primary, as far as we
-    /// know.
+    /// The known number of leased keys whose create revision differs from the primary's.
     strayed: usize,
     backlog: backlog::Backlog,
     padding: padding::Padding,
     ledger: Ledger,
-    /// Holds the primary state, which is ahead of the checkpoint by the updates not yet written.
+    /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
     auth: Reconciler,
     milestones: Milestones,
     checks: check::Checks,
     tending: Box<stray::Tending>,
     doubts: ttls::Doubts,
-    /// Leases that an older release may have left.
+    /// Leases that an older release of etcd-syncer may have left in the standby.
     former: Vec<LeaseId>,
-    /// The primary's compact revision that was carried over last.
+    /// The primary's last compact revision that was replicated to the standby.
     compacted: Revision,
     options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
@@ -169,13 +177,13 @@ impl<S> Replica<S> {
         &mut self.ledger
     }
 
-    /// The primary state after the last entry that was resolved.
+    /// The primary state after the last resolved entry.
     #[must_use]
     pub fn state(&self) -> &PrimaryState {
         self.pipeline.state()
     }
 
-    /// Refuses the first entry that makes a revision after this one.
+    /// Makes replication stop at the first entry that would create a revision above `revision`.
     pub fn until(&mut self, revision: Option<Revision>) {
         self.pipeline.set_until(revision);
     }
@@ -192,18 +200,19 @@ impl<S> Replica<S> {
 }
 
 impl<S: Standby> Replica<S> {
-    /// For reads between writes.
+    /// The underlying client, for reads between writes.
     pub fn standby(&mut self) -> &mut S {
         self.writer.standby()
     }
 
-    /// Makes sure that no other process has written the stream; waits while the standby does not
-    /// answer.
+    /// Verifies that no other process has written the checkpoint. Retries while the standby is
+    /// unavailable.
     pub async fn check_fence(&mut self) -> Result<(), WriteError> {
         self.writer.check().await
     }
 
-    /// Deletes everything in scope, to begin with the first entry of the primary's log.
+    /// Deletes all keys in scope, so that replication can start from the first entry of the
+    /// primary's log.
     ///
     /// # Cancel safety
     /// Not cancel safe.
@@ -240,13 +249,13 @@ impl<S: Standby> Replica<S> {
         Ok(())
     }
 
-    /// Brings users and roles of the standby to those of the primary state. Nothing guards them
-    /// as a transaction guards keys, so the fence is checked right before.
+    /// Makes the standby's users and roles match the primary state. Auth requests cannot carry a
+    /// guard, so the checkpoint is verified immediately before them.
     async fn reconcile(&mut self) -> Result<(), WriteError>
     where
         S: standby::Auth,
     {
-        // The users of a shared cluster belong to its other writers, too.
+        // The users of a shared standby also belong to its other writers.
         if self.options.scope.is_shared() {
             return Ok(());
         }
@@ -258,25 +267,26 @@ impl<S: Standby> Replica<S> {
             .set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();
         self.auth.bring(standby, auth, digest_key).await?;
-        // The next journal names them.
+        // The next journal record lists the users whose passwords could not be replicated.
         let not_carried = self.auth.not_carried().clone();
         self.ledger.note_not_carried(not_carried);
         Ok(())
     }
 
-    /// Takes the primary state; until another one is set, an empty one is there.
+    /// Moves the primary state out, and leaves an empty one until `set_state` is called.
     fn take_state(&mut self) -> PrimaryState {
         let empty = PrimaryState::new(self.state().settings().clone(), Position::START);
         let empty = pipeline(&self.options, self.txn_ops_max, empty);
         std::mem::replace(&mut self.pipeline, empty).into_state()
     }
 
-    /// Goes on from another state of the primary.
+    /// Replaces the primary state, and drops queued entries.
     fn set_state(&mut self, state: PrimaryState) {
         self.pipeline = pipeline(&self.options, self.txn_ops_max, state);
     }
 
-    /// The standby's revision now stands for the primary's at the checkpoint.
+    /// Resets the revision map: the standby revision of the last write corresponds to the
+    /// checkpoint's primary revision.
     fn begin_milestones(&mut self) {
         let written = self.writer.written_at().unwrap_or_default();
         self.milestones = Milestones::new(self.checkpoint.revision, written);

@@ -1,4 +1,5 @@
-//! Finds the keys that have other revisions in an aligned standby than on the primary. IO.
+//! Finds the keys whose revisions in an aligned standby differ from the primary's. Used before a
+//! switchover and during a promotion.
 
 use bytes::Bytes;
 
@@ -9,14 +10,15 @@ use crate::pipeline::scope::Scope;
 
 #[derive(Debug, Default)]
 pub(super) struct Moved {
-    /// The standby's names of keys without a lease that have another mod revision.
+    /// The standby names of unleased keys with a different mod revision.
     pub(super) keys: Vec<Bytes>,
-    /// How many keys with a lease have another create revision, by which locks go.
+    /// The number of leased keys with a different create revision. etcd's locks and elections are
+    /// ordered by create revision.
     pub(super) strayed: u64,
 }
 
 impl Moved {
-    /// Compares the standby with `state`. A mod revision after `last` does not count: no client
+    /// Compares the standby with `state`. A mod revision above `last` is ignored, because no client
     /// has seen it.
     pub(super) async fn find<S: Standby>(
         standby: &mut S,

@@ -1,4 +1,5 @@
-//! Estimates how long a backlog takes to write, from the duration of recent writes. Pure.
+//! Estimates for the merge policy how long a backlog takes to write, from the duration of recent
+//! writes. Pure.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -6,15 +7,15 @@ use std::time::{Duration, Instant};
 /// An estimate needs this many writes, or [`SAMPLES_MIN`] that together took [`SPAN_ENOUGH`].
 const SAMPLES_ENOUGH: usize = 32;
 const SPAN_ENOUGH: Duration = Duration::from_millis(200);
-/// With three, the median is not an outlier.
+/// With three samples, the median is not an outlier.
 const SAMPLES_MIN: usize = 3;
-/// Only the latest writes count: at most so many, and beyond [`SAMPLES_KEPT`] only recent ones.
+/// The maximum number of samples. Beyond [`SAMPLES_KEPT`], samples older than `WINDOW` are dropped.
 const SAMPLES_MAX: usize = 256;
 const SAMPLES_KEPT: usize = 8;
 const WINDOW: Duration = Duration::from_secs(2);
-/// Without a new write for so long, the standby's speed is measured again.
+/// Samples are discarded after this long without a write.
 const VALID_FOR: Duration = Duration::from_secs(10);
-/// No write counts as more than this multiple of the median.
+/// Each sample is capped at this multiple of the median.
 const OUTLIER: u32 = 8;
 
 #[derive(Debug, Default)]
@@ -28,7 +29,7 @@ struct Sample {
 }
 
 impl Pace {
-    /// A write of so many entries has just ended.
+    /// Records a write of `entries` entries that has just completed.
     pub(super) fn note(&mut self, now: Instant, entries: usize, took: Duration) {
         let began = now.checked_sub(took).unwrap_or(now);
         if self.is_outdated(began) {
@@ -48,7 +49,8 @@ impl Pace {
         }));
     }
 
-    /// By the mean without outliers: one write that waited out an outage says nothing about speed.
+    /// The time to write `entries` entries, or `None` without enough recent samples. Outliers are
+    /// capped, because a write that waited through an outage does not reflect the standby's speed.
     pub(super) fn time_for(&self, now: Instant, entries: usize) -> Option<Duration> {
         let span = || self.0.iter().map(|sample| sample.took).sum::<Duration>();
         let count = self.0.len();
@@ -77,7 +79,7 @@ fn clamped(count: usize) -> u32 {
 mod tests {
     use super::*;
 
-    /// Notes writes of 8 entries, one after the other.
+    /// Records consecutive writes of 8 entries each.
     fn write(pace: &mut Pace, now: &mut Instant, writes: usize, millis: u64) {
         for _ in 0..writes {
             *now += Duration::from_millis(millis);
@@ -86,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_counts_little_and_a_slower_standby_fully() {
+    fn estimate_caps_a_pause_but_tracks_a_slower_standby() {
         let (mut pace, mut now) = (Pace::default(), Instant::now());
         write(&mut pace, &mut now, 1, 60_000);
         assert_eq!(pace.time_for(now, 10_000), None);
@@ -98,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_standby_is_measured_by_few_writes_and_not_for_ever() {
+    fn few_slow_writes_give_an_estimate_that_expires() {
         let (mut pace, mut now) = (Pace::default(), Instant::now());
         write(&mut pace, &mut now, 3, 80);
         assert_eq!(pace.time_for(now, 100), Some(Duration::from_secs(1)));

@@ -1,23 +1,24 @@
-//! How many owed revisions are padded before the next batch. Pure.
+//! Sizes the rounds of padding that bring an aligned standby up to the primary's revision after a
+//! merge. Pure.
 //!
-//! New entries wait for a round of padding, and the standby idles between two rounds. So rounds are
-//! short while the primary writes and little is owed, and grow while it rests.
+//! New entries wait while a round is written, and the standby is idle between rounds. So rounds are
+//! short while the primary is busy and little is owed, and grow while the primary is idle.
 
 use std::time::Duration;
 
 use crate::etcd::ids::Revision;
 
-/// Beyond the revisions that the latest batches have added, so that the debt shrinks.
+/// Added to the revisions that the latest batches left owed, so that the deficit shrinks.
 const EXTRA: i64 = 64;
-/// A large debt would keep a promotion waiting, so each round also pays one part in so many of it.
+/// A large deficit would delay a promotion, so each round also pads the deficit divided by this.
 const DEBT_SHARE: i64 = 32;
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Padding {
-    /// The checkpoint's revision in the last round.
+    /// The checkpoint's revision at the last round.
     held: Revision,
-    /// The most revisions in a round, so that it takes about [`ROUND_MAX`].
+    /// The maximum size of a round, adjusted so that a round takes about [`ROUND_MAX`].
     limit: i64,
     last: i64,
 }
@@ -33,7 +34,7 @@ impl Default for Padding {
 }
 
 impl Padding {
-    /// The size of the next round, for a checkpoint at revision `held`.
+    /// The size of the next round, when the checkpoint is at revision `held`.
     pub(super) fn round(&mut self, held: Revision, owed: i64) -> i64 {
         let added = held.0 - std::mem::replace(&mut self.held, held).0;
         let wanted = if added > 0 {
@@ -58,8 +59,8 @@ impl Padding {
 mod tests {
     use super::*;
 
-    /// Pays a debt on a standby that pads 10 revisions a millisecond, while the primary makes
-    /// `rate` of them. Returns the milliseconds of each round.
+    /// Simulates a standby that pads 10 revisions per millisecond while the primary creates `rate`
+    /// per millisecond. Returns the duration of each round in milliseconds.
     fn rounds(rate: i64) -> Vec<i64> {
         let (mut padding, mut held, mut at) = (Padding::default(), 100_000, 0);
         let mut all = Vec::new();
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn every_debt_is_paid_and_entries_wait_little() {
+    fn padding_catches_up_in_short_rounds() {
         for rate in 0..10 {
             let all = rounds(rate);
             assert!(all.iter().all(|millis| *millis <= 400), "{rate}: {all:?}");

@@ -1,9 +1,12 @@
-//! Compares the revisions that the replicated entries made with those of the primary's members.
+//! Verifies that the replicated entries produce the same revisions as the primary's members report,
+//! which is the evidence for "in sync". The raft source supplies the members' readings.
+//!
 //! Pure; the time is an argument.
 //!
-//! A member does not read its entry and its revision at one moment. Asked twice, it shows revisions
-//! between that of the entry applied at the first answer and that of the last one committed at the
-//! second; where nothing was committed meanwhile, both are one number.
+//! etcd's `Status` does not read the applied index and the revision atomically, so each member is
+//! queried twice. Its revisions must lie between the revision of the entry applied at the first
+//! response and that of the last entry committed at the second. If nothing was committed in
+//! between, both bounds are equal.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -12,15 +15,15 @@ use crate::client::Reading;
 use crate::etcd::ids::{MemberId, RaftIndex, Revision};
 use crate::text::{Command, Message, ToMessage, message};
 
-/// Up to which revision the latest replicated entries led.
+/// The primary's revision after each recently replicated entry.
 #[derive(Clone, Debug, Default)]
 pub struct RevisionHistory {
-    /// The entries that made a revision, ascending, and the place where the history begins.
+    /// The starting point, followed by each entry that created a revision, in ascending order.
     made: VecDeque<(RaftIndex, Revision)>,
     last: RaftIndex,
 }
 
-/// Three seconds at 20,000 entries per second, and 1 MiB.
+/// Covers three seconds at 20,000 entries per second, and takes 1 MiB.
 const MADE_MAX: usize = 1 << 16;
 
 impl RevisionHistory {
@@ -32,7 +35,7 @@ impl RevisionHistory {
         }
     }
 
-    /// The standby holds an entry, which led to this revision.
+    /// Records a replicated entry and the revision after it.
     pub fn push(&mut self, index: RaftIndex, revision: Revision) {
         self.last = index;
         if self.made.back().is_none_or(|(_, last)| *last != revision) {
@@ -43,13 +46,13 @@ impl RevisionHistory {
         }
     }
 
-    /// The last entry that the standby holds.
+    /// The index of the last replicated entry.
     #[must_use]
     pub fn last(&self) -> RaftIndex {
         self.last
     }
 
-    /// The revision after an entry; none if that is too old, or not replicated yet.
+    /// The revision after an entry. `None` if the entry is too old, or not replicated yet.
     fn at(&self, index: RaftIndex) -> Option<Revision> {
         let after = self.made.partition_point(|(made, _)| *made <= index);
         let (_, revision) = self.made.get(after.checked_sub(1)?)?;
@@ -68,7 +71,7 @@ impl RevisionHistory {
                 ours: self.at(second.applied)?,
             }));
         }
-        // Under load one pair in fifty is off by an entry, and two in a row hardly ever.
+        // Under load, one response in fifty is off by one entry, but hardly ever two in a row.
         let is_same = [first, second]
             .iter()
             .all(|figures| self.at(figures.applied) == Some(figures.revision));
@@ -106,7 +109,7 @@ impl ToMessage for Difference {
     }
 }
 
-/// A member had the revision that the replicated entries made.
+/// A member reported the same revision as the replicated entries produced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Agreement {
     pub at: Instant,
@@ -117,23 +120,23 @@ pub struct Agreement {
 
 #[derive(Clone, Debug, Default)]
 pub struct Proof {
-    /// Each member's last result, how many times in a row it gave it, and when.
+    /// Each member's last result, the number of consecutive times it was seen, and when.
     said: BTreeMap<MemberId, (Word, u32, Instant)>,
-    /// The highest index that a member named as committed; none while no member answers.
+    /// The highest commit index that a member reported. `None` while no member responds.
     pub committed: Option<RaftIndex>,
     pub last: Option<Agreement>,
-    /// False until the first round has ended.
+    /// False until the first round of queries has completed.
     pub has_asked: bool,
 }
 
-/// As often must a member say that it differs.
+/// A difference is persistent once a member has reported it this many times in a row.
 const PERSISTENT: u32 = 3;
-/// A member's result no longer counts after this time.
+/// A member's result expires after this time.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 impl Proof {
-    /// Records the members' readings, once the history has caught up with them as far as it will.
-    /// `held`: the standby's durable index before they were asked.
+    /// Records the members' readings. Call once `history` has caught up with them, or has stopped
+    /// advancing. `held` is the standby's durable index from before the members were queried.
     pub fn note(
         &mut self,
         now: Instant,
@@ -144,14 +147,14 @@ impl Proof {
         let figures = readings.iter().map(|reading| reading.second);
         self.committed = figures.map(|f| f.committed.max(f.applied)).max();
         if readings.is_empty() {
-            // The cluster that comes back may be another one.
+            // The cluster that responds next may be a different one.
             self.last = None;
         }
         for reading in readings {
             let Some(word) = history.compare(reading) else {
                 continue;
             };
-            // A primary that was rolled back still agrees with an old part of our history.
+            // A primary that was rolled back still matches an old part of the history.
             if word == Word::Same && self.committed >= Some(held) {
                 self.last = Some(Agreement {
                     at: now,
@@ -169,8 +172,8 @@ impl Proof {
             .retain(|_, (_, _, at)| now.saturating_duration_since(*at) < FORGOTTEN_AFTER);
     }
 
-    /// Why nothing is proven, though the stream goes on: a member named a difference, perhaps once
-    /// only, or it is not like the others.
+    /// Explains why the stream is not verified although it continues: a member reported a
+    /// difference, but not persistently, or contrary to the other members.
     #[must_use]
     pub fn doubt(&self) -> Option<String> {
         let Difference {
@@ -190,8 +193,8 @@ impl Proof {
         ))
     }
 
-    /// A difference that persists, unless most members agree with the standby: then it is the
-    /// primary's own members that differ.
+    /// A persistent difference, unless most members agree with the standby. In that case the
+    /// primary's members differ among themselves.
     #[must_use]
     pub fn difference(&self) -> Option<&Difference> {
         let agree = self.said.values().filter(|(word, ..)| *word == Word::Same);
@@ -232,7 +235,7 @@ mod tests {
         }
     }
 
-    /// Each entry makes a revision, from 5 at index 10 to 10 at 15; 16 and 17 make none.
+    /// Indexes 10 to 15 have revisions 5 to 10. Entries 16 and 17 create no revision.
     fn history() -> RevisionHistory {
         let mut history = RevisionHistory::beginning(RaftIndex(10), Revision(5));
         for index in 11..=17 {
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_known_from_the_beginning_to_the_last_entry() {
+    fn history_covers_the_start_through_the_last_entry() {
         let history = history();
         let at = |index| history.at(RaftIndex(index)).map(|revision| revision.0);
         assert_eq!(
@@ -260,26 +263,26 @@ mod tests {
     }
 
     #[test]
-    fn a_reading_proves_contradicts_or_says_nothing() {
+    fn reading_matches_differs_or_is_inconclusive() {
         let same = Some("same");
         let different = Some("different");
         for (first, second, expected) in [
             ((17, 17, 10), (17, 17, 10), same),
-            // One number where nothing happens.
+            // An idle member must match exactly.
             ((17, 17, 11), (17, 17, 11), different),
             ((17, 17, 9), (17, 17, 9), different),
-            // An entry in between.
+            // An entry is applied between the two responses.
             ((12, 12, 7), (13, 13, 8), same),
-            // The revision of the next entry shows early.
+            // The next entry's revision is visible before the applied index advances.
             ((12, 12, 8), (13, 12, 8), None),
             ((13, 12, 8), (13, 13, 8), None),
-            // A revision beyond the committed index, or before the applied one.
+            // A revision beyond the commit index, or before the applied index.
             ((12, 12, 9), (13, 13, 9), different),
             ((13, 13, 7), (14, 14, 7), different),
-            // Not in the history.
+            // Outside the recorded history.
             ((17, 17, 10), (18, 18, 11), None),
             ((9, 9, 4), (9, 9, 4), None),
-            // A member that was just started names no committed entry.
+            // A member that has just started reports commit index 0.
             ((0, 17, 10), (0, 17, 10), same),
         ] {
             let word = history().compare(&reading(1, first, second));
@@ -292,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_that_persists_counts_unless_most_agree() {
+    fn persistent_difference_is_reported_unless_most_members_agree() {
         let (good, bad) = ((17, 17, 10), (17, 17, 11));
         let differing = |members: &[(u64, (u64, u64, i64))], rounds| {
             let (mut proof, now) = (Proof::default(), Instant::now());
@@ -324,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_long_ago_is_forgotten_and_one_good_word_counts() {
+    fn old_results_expire_and_one_match_resets_the_count() {
         let (mut proof, now) = (Proof::default(), Instant::now());
         let bad = [reading(1, (17, 17, 11), (17, 17, 11))];
         let good = [reading(1, (17, 17, 10), (17, 17, 10))];
@@ -337,7 +340,7 @@ mod tests {
             .last
             .map(|last| (last.index.0, last.revision.0, last.member.0));
         assert_eq!(agreed, Some((17, 10, 1)));
-        // A member rolled back to index 12 has the revision that we had there.
+        // A member that was rolled back to index 12 matches the history at that index.
         let old = [reading(1, (12, 12, 7), (12, 12, 7))];
         proof.last = None;
         proof.note(now, (&history(), RaftIndex(17)), &old);

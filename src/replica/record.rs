@@ -1,4 +1,4 @@
-//! Reads the record of a stream. IO.
+//! Reads a stream's checkpoint or promotion record, and its guard policy, from the standby.
 
 use super::standby::{Failure, Guard, Standby};
 use crate::etcd::range::KeyRange;
@@ -7,8 +7,8 @@ use crate::ledger::checkpoint::{self, Checkpoint, Promotion, StreamRecord};
 use crate::pipeline::freeze::GuardPolicy;
 use crate::pipeline::reserved;
 
-/// The record or why it is unreadable, and the guard of a transaction that replaces it. None if the
-/// standby has no such stream.
+/// Returns the record or its decoding error, and the guard for a transaction that replaces it.
+/// `None` if the standby has no such stream.
 pub async fn read_record(
     standby: &mut impl Standby,
     stream: &str,
@@ -28,7 +28,8 @@ pub async fn read_record(
     Ok(Some((promotion.map(StreamRecord::Promoted), guard)))
 }
 
-/// None before the standby is open, and after the old primary was released.
+/// The policy for guarding the old primary. `None` before the standby is opened for clients, and
+/// after the guard was lifted.
 pub async fn read_guard_policy(
     standby: &mut impl Standby,
     stream: &str,
@@ -37,7 +38,8 @@ pub async fn read_guard_policy(
     Ok(stored.map(|stored| GuardPolicy::decode(&stored.value)))
 }
 
-/// The checkpoint of a stream that goes on. A command that finds a promotion ends with `promoted`.
+/// Decodes the checkpoint of an active stream. Fails with the exit code `promoted` if the record is
+/// a promotion.
 pub fn following(record: &[u8], promoted: Exit) -> Result<Checkpoint, Fatal> {
     Checkpoint::decode(record).map_err(|why| match why == checkpoint::CheckpointError::Promoted {
         true => Fatal::new(promoted, why.to_string()),

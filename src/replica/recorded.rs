@@ -1,4 +1,5 @@
-//! Reads the ledger of a stream while the stream goes on. IO.
+//! Reads a stream's ledger without claiming the stream, for commands that run while an instance is
+//! replicating.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +17,19 @@ use crate::pipeline::resolve::PrimaryState;
 #[derive(Debug)]
 pub struct RecordedState {
     pub checkpoint: Checkpoint,
-    /// As it is stored, which may be in an older format.
+    /// The stored bytes of the checkpoint, which may be in an older format.
     pub record: Bytes,
-    /// The standby's revision that wrote it: there the standby's keys are those of the state.
+    /// The checkpoint's mod revision. At this standby revision, the keys match `state`.
     pub written_at: i64,
     pub state: PrimaryState,
-    /// Users whose password the standby does not have.
+    /// Users whose passwords could not be replicated.
     pub not_carried: BTreeSet<String>,
 }
 
-/// Attempts at reading a ledger that changes meanwhile.
+/// Attempts to read a ledger that is being modified.
 const LOADS_MAX: usize = 5;
 
-/// The primary as a standby knew it at a checkpoint that no longer moves.
+/// Loads the primary state at a checkpoint that is no longer advancing.
 pub async fn state_at<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -39,10 +40,10 @@ pub async fn state_at<S: Standby>(
     Ok(loaded.state)
 }
 
-/// Reads the whole ledger, or only its leases and users.
+/// Reads the current checkpoint and its ledger: all of it, or only leases and users.
 ///
 /// # Errors
-/// If the standby has no such stream or refuses to be read; with [`Exit::CannotResume`] if the
+/// If the standby has no such stream or rejects the reads; with [`Exit::CannotResume`] if the
 /// ledger is damaged.
 pub async fn known<S: Standby>(
     standby: &mut S,
@@ -69,7 +70,7 @@ pub async fn known<S: Standby>(
                     not_carried: loaded.ledger.not_carried().clone(),
                 });
             }
-            // The stream goes on meanwhile, and may have folded records together.
+            // The running instance may have folded ledger records during the read, so retry.
             Err(error) if attempts == LOADS_MAX => return Err(error),
             Err(_) => {}
         }

@@ -1,12 +1,12 @@
-//! Makes the old primary the standby of the cluster that took its place. IO.
+//! Turns the old primary into the standby of the cluster that replaced it, for `switch --back`.
 //!
 //! ```text
-//! keys off their leases --> its state, as a ledger --> checkpoint: a snapshot is due
+//! detach keys from leases --> store the state as a ledger --> checkpoint: a snapshot is due
 //! ```
 //!
-//! Its leases ran out while it was frozen. A moment after it takes writes again they would end, and
-//! take their keys with them, so the first transactions are about these. Until the ledger is whole
-//! the checkpoint says that nothing counts but the keys themselves.
+//! The old primary's leases expired while it was frozen. etcd revokes them, deleting their keys,
+//! shortly after the cluster accepts writes again, so the keys are detached first. Until the ledger
+//! is complete, the checkpoint marks it as invalid.
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ pub struct Rejoining<S> {
 const LEDGER_BYTES_MAX: usize = 512 << 10;
 
 impl<S: Standby> Rejoining<S> {
-    /// Reads the stream's records in the old primary. Writes nothing, so that may be frozen.
+    /// Reads the stream's record in the old primary. Read-only, so the cluster may still be frozen.
     pub async fn begin(
         mut standby: S,
         stream: &str,
@@ -66,7 +66,7 @@ impl<S: Standby> Rejoining<S> {
         })
     }
 
-    /// Takes keys off their leases. Returns those that are gone.
+    /// Detaches keys from their leases. Returns the keys that no longer exist.
     pub async fn detach(&mut self, leased: Vec<Bytes>) -> Result<Vec<Bytes>, WriteError> {
         let keys = leased.into_iter().map(|key| (key, LeaseId(0))).collect();
         let mut attaching = Attaching::new(keys);
@@ -76,7 +76,8 @@ impl<S: Standby> Rejoining<S> {
         Ok(attaching.missing)
     }
 
-    /// Notes that it holds `state`, as a standby does; from then on it is one.
+    /// Stores `state` as the ledger, and writes the final checkpoint, which makes the cluster a
+    /// standby.
     pub async fn finish(mut self, state: &PrimaryState) -> Result<(), WriteError> {
         if !self.is_cleared {
             self.note(Vec::new()).await?;
@@ -96,7 +97,7 @@ impl<S: Standby> Rejoining<S> {
         self.write(puts, last).await
     }
 
-    /// Writes with a checkpoint that says that nothing counts yet.
+    /// Commits `writes` with a checkpoint that marks the ledger as invalid.
     async fn note(&mut self, mut writes: Vec<Write>) -> Result<(), WriteError> {
         if !self.is_cleared {
             writes.push(Write::Delete(reserved::ledger(&self.stream)));

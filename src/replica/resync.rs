@@ -1,4 +1,5 @@
-//! Makes a stream begin with a snapshot of the primary again, regardless of its checkpoint.
+//! Rewrites a stream's checkpoint without claiming the stream: to request a resync from a snapshot,
+//! to record that the primary's history has diverged, or to fence a writer that has no lock.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub enum ResyncError {
         stream: String,
         why: checkpoint::CheckpointError,
     },
-    /// A process writes faster than we ask.
+    /// A running process advances the checkpoint faster than it can be read and replaced.
     #[error(
         "the checkpoint moved {0} times meanwhile: stop the process of this stream, and repeat"
     )]
@@ -46,24 +47,23 @@ impl ToMessage for ResyncError {
     }
 }
 
-/// How often it is tried while a process moves the checkpoint.
+/// Attempts while another process keeps advancing the checkpoint.
 const ATTEMPTS_MAX: u32 = 50;
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
 
-/// Marks the stream: the next process compares a snapshot of the primary with the standby's own
-/// keys. A running one is fenced by it. Until then the standby can be promoted as it is. Returns
-/// the checkpoint that was taken back.
+/// Marks the stream for a resync: the next instance compares a snapshot of the primary with the
+/// standby's keys. This fences a running instance. Until the snapshot arrives, the standby can
+/// still be promoted. Returns the previous checkpoint.
 ///
 /// # Errors
-/// [`ResyncError`]. Nothing is changed then, unless an answer was lost; doing it again does no
-/// harm.
+/// [`ResyncError`]. Nothing was changed, unless a response was lost. Safe to repeat.
 pub async fn resync(mut standby: Etcd, stream: &str) -> Result<Checkpoint, ResyncError> {
     standby.cluster().reach().await?;
     mark(&mut standby, stream, None).await
 }
 
-/// The same in a standby of any kind, perhaps by the replica that has the lock.
+/// Like `resync`, for any `Standby`. `holder` is set if the caller holds the lock.
 pub async fn mark<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -72,8 +72,8 @@ pub async fn mark<S: Standby>(
     change(standby, stream, holder, Checkpoint::wants_resync).await
 }
 
-/// Notes that the primary has another history than the standby, which is to stay as it is until
-/// an operator calls [`resync`].
+/// Records that the primary's history has diverged from the standby's. The standby is not modified
+/// until an operator runs [`resync`].
 pub async fn disown<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -82,8 +82,8 @@ pub async fn disown<S: Standby>(
     change(standby, stream, Some(holder), Checkpoint::disown).await
 }
 
-/// Ends a process that writes the stream without the lock, as release 61993ad and a replay do. A
-/// checkpoint that it moves all the time leaves no time to load the standby's state.
+/// Fences a process that writes the stream without the lock, as release 61993ad and a replay do.
+/// While such a process keeps advancing the checkpoint, there is no time to load the ledger.
 pub async fn supersede<S: Standby>(
     standby: &mut S,
     stream: &str,

@@ -1,4 +1,5 @@
-//! The writes that only a stream with a shared scope makes. IO.
+//! Writes that only a stream with a shared scope makes: restoring its keys after another writer
+//! deleted them, and deleting all of them on a restart from the beginning of the log.
 
 use std::sync::Arc;
 
@@ -22,12 +23,12 @@ impl<S: Standby + Leases> Replica<S> {
         self.at
     }
 
-    /// Has the other writers' keys counted again now.
+    /// Requests an immediate recount of the other writers' keys.
     pub fn survey_again(&self) {
         self.shown.neighbours.outdated.notify_one();
     }
 
-    /// Puts the stream's keys back that other writers have deleted.
+    /// Restores the stream's keys that other writers have deleted.
     pub(super) async fn put_back_deleted(&mut self) -> Result<(), CommitError> {
         let deleted = self.shown.neighbours.deleted.send_replace([].into());
         let is_ours = |name: &Bytes| {
@@ -38,10 +39,10 @@ impl<S: Standby + Leases> Replica<S> {
         self.put_back(ours).await
     }
 
-    /// Writes keys again from their copies, where no other writer's key is in the way.
+    /// Rewrites keys from their private copies, except where another writer's key exists.
     pub async fn put_back(&mut self, keys: Vec<Bytes>) -> Result<(), CommitError> {
         for some in keys.chunks(KEYS_AT_ONCE) {
-            // A key without a copy is skipped: its batch is still to come.
+            // A key without a copy is skipped, because its batch has not been written yet.
             let mut puts =
                 Attaching::new(some.iter().map(|key| (key.clone(), LeaseId(0))).collect());
             while let Some(writes) = puts.next_puts() {
@@ -54,8 +55,8 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Deletes all shared keys of the stream. Each needs a condition of its own, so one transaction
-    /// may not hold them.
+    /// Deletes all shared keys of the stream, page by page: each key needs its own comparison, so
+    /// one transaction may be too small.
     pub(super) async fn withdraw_all(&mut self) -> Result<(), CommitError> {
         let scope = Arc::clone(&self.options.scope);
         if !scope.is_shared() {

@@ -1,4 +1,4 @@
-//! Publishes the state of a replica, for the status page and the log.
+//! Publishes a replica's progress to its status channels, the metrics and the log.
 
 use super::{BatchView, Replica, Written};
 

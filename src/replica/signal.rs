@@ -1,39 +1,42 @@
-//! How a command and the running process tell each other something through the standby. IO.
+//! Signals that commands and running instances exchange through the standby.
 //!
-//! A signal is a lease without keys under a fixed id. It costs no revision, and ends by itself when
-//! its sender dies. Correctness never rests on one.
+//! A signal is a lease with a fixed id and no keys. It creates no revision, and expires if its
+//! sender dies. Correctness never depends on a signal.
 
 use super::lock::lease_of;
 use super::standby::{Failure, Leases};
 use crate::etcd::ids::LeaseId;
 
-/// How long a signal lasts, in seconds.
+/// A signal's TTL in seconds.
 const TTL: i64 = 5;
-/// The same for [`Signal::LeaderContact`], whose end a promotion may have to wait for.
+/// The TTL of [`Signal::LeaderContact`]. Shorter, because a promotion may have to wait for it to
+/// expire.
 const CONTACT_TTL: i64 = 2;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Signal {
     /// From `promote` or `switch`: write the backlog now, even if that merges revisions.
     Hurry,
-    /// The answer of a process that has more to write, though the checkpoint may stand still.
+    /// An instance's reply that it has more to write, even if the checkpoint is not advancing.
     Busy,
-    /// From a process that follows by a watch, while the checkpoint is still the learner's.
+    /// From an instance that replicates through a watch while the checkpoint is still the
+    /// learner's.
     Watching,
-    /// From `check` or `switch` to a watch, which lowers it after it has polled the users.
+    /// From `check` or `switch` to a watch source, which lowers it after polling the users.
     Poll,
-    /// From an instance, while a leader of the primary is heard and the primary is not frozen.
+    /// From an instance, while it has contact with the primary's leader and the primary is not
+    /// frozen.
     LeaderContact,
-    /// From `promote` or `switch`, while the command runs: `run` must not exit meanwhile.
+    /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
     Promoting,
-    /// From the one instance that is freezing the old primary.
+    /// From the single instance that is freezing the old primary.
     Freezing,
 }
 
 impl Signal {
     #[must_use]
     pub fn lease(self, stream: &str) -> LeaseId {
-        // No stream has such a name.
+        // Stream names contain no NUL, so these ids do not collide with a stream's lock.
         lease_of(&match self {
             Self::Hurry => format!("{stream}\0hurry"),
             Self::Watching => format!("{stream}\0watching"),
@@ -45,13 +48,13 @@ impl Signal {
         })
     }
 
-    /// Keeps it up; false if it was lowered.
+    /// Renews the signal. False if it is not raised.
     pub async fn renew(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttls = standby.renew(&[self.lease(stream)]).await?;
         Ok(ttls.iter().any(Option::is_some))
     }
 
-    /// Raises it for the next few seconds.
+    /// Raises or renews the signal for one TTL.
     pub async fn raise(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
         if !self.claim(standby, stream).await? {
             self.renew(standby, stream).await?;
@@ -59,7 +62,7 @@ impl Signal {
         Ok(())
     }
 
-    /// Raises the signal unless it is raised already; true if this call raised it.
+    /// Raises the signal unless it is already raised. True if this call raised it.
     pub async fn claim(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttl = match self {
             Self::LeaderContact => CONTACT_TTL,
@@ -76,7 +79,8 @@ impl Signal {
         }
     }
 
-    /// For a signal that stays raised for long: a renewal costs the standby no raft entry.
+    /// Like `raise`, but tries a renewal first, which costs the standby no raft entry. For signals
+    /// that stay raised for long.
     pub async fn keep(self, standby: &mut impl Leases, stream: &str) -> Result<(), Failure> {
         if !self.renew(standby, stream).await? {
             self.claim(standby, stream).await?;

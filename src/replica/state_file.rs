@@ -1,4 +1,5 @@
-//! Writes the primary state to a file, without values: one JSON object per line.
+//! Implements `--dump-state`: writes the primary state, without values, as one JSON object per
+//! line.
 //!
 //! | line | fields |
 //! | --- | --- |
@@ -6,7 +7,7 @@
 //! | a key | `key` (hexadecimal), `create_revision`, `mod_revision`, `version`, `lease` (decimal) |
 //! | a lease | `lease`, `ttl` (seconds), `keys` (hexadecimal) |
 //!
-//! Keys come in ascending order, then leases.
+//! Keys come first, in ascending order, followed by leases.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -18,7 +19,7 @@ use serde_json::json;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::PrimaryState;
 
-/// Writes the file, under another name until it is whole.
+/// Writes the file under a temporary name, and renames it when it is complete.
 pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
     let partial = path.with_extension("partial");
     let written = File::create(&partial)

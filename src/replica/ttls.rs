@@ -1,9 +1,10 @@
-//! The TTLs that the primary really gave its leases. IO.
+//! Queries the primary for the TTLs that it actually granted, and corrects the ledger. Called from
+//! the replication loop.
 //!
-//! A member raises a short TTL to a minimum that follows from its election timeout, of which the
-//! log says nothing. So the primary is asked about one lease, the shortest: its TTL tells that of
-//! all others. The answer is about the primary's present, where the id may have been granted again,
-//! so it counts only when the log has shown that it was not.
+//! An etcd member raises a short TTL to a minimum derived from its election timeout, and the raft
+//! log does not show this. Querying the lease with the shortest TTL reveals the minimum, and
+//! thereby all other TTLs. The response describes the primary's current state, in which the id may
+//! have been granted again, so it is used only after the log has shown that it was not.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,32 +21,32 @@ use crate::ledger::checkpoint::RecordedSource;
 use crate::pipeline::plan::{Update, UpdateOrigin};
 use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, Lease};
 
-/// No member raises a TTL further, in seconds: with the longest election timeout of 50 s.
+/// The highest possible minimum TTL in seconds: 1.5 times etcd's longest election timeout of 50 s.
 pub(super) const RAISED_MAX: i64 = 75;
-/// How long the stream waits for an answer.
+/// Timeout of a query, which blocks replication.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Between two questions; longer where there is no answer.
+/// The interval between queries. It backs off while they fail.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Leases whose TTL the primary may have raised.
 #[derive(Debug)]
 pub(super) struct Doubts {
-    /// Each with the TTL that the ledger has, the shortest first.
+    /// Each lease with its TTL in the ledger, shortest first.
     leases: BTreeSet<(i64, LeaseId)>,
     due: Option<Instant>,
     backoff: Backoff,
-    /// Waits for the log to reach [`Finding::committed`].
+    /// A mismatch that is waiting for the log to reach [`Finding::committed`].
     finding: Option<Finding>,
 }
 
-/// A lease has another TTL in the primary than in the ledger.
+/// A lease whose TTL on the primary differs from the ledger's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Finding {
     lease: LeaseId,
     known: i64,
     granted: i64,
-    /// The grant that the primary spoke of is not after this entry.
+    /// The grant that the primary reported is at or before this index.
     committed: RaftIndex,
 }
 
@@ -61,7 +62,7 @@ impl Default for Doubts {
 }
 
 impl Doubts {
-    /// Leases that were granted.
+    /// Adds newly granted leases. A new grant of an id invalidates a pending mismatch for it.
     pub(super) fn add(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
         for (id, ttl) in leases {
             self.finding.take_if(|finding| finding.lease == id);
@@ -69,13 +70,13 @@ impl Doubts {
         }
     }
 
-    /// When to ask about one; none if there is none to ask about.
+    /// When to query next. `None` if there is nothing to query.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
             .filter(|_| !self.leases.is_empty() && self.finding.is_none())
     }
 
-    /// The lease to ask about, with its TTL. `ttl_of` has the ledger's leases as they are now.
+    /// The lease to query, with its TTL. `ttl_of` returns a lease's current TTL in the ledger.
     fn shortest(&mut self, ttl_of: impl Fn(LeaseId) -> Option<i64>) -> Option<(i64, LeaseId)> {
         while let Some(&(ttl, id)) = self.leases.first() {
             if ttl_of(id) == Some(ttl) {
@@ -86,7 +87,7 @@ impl Doubts {
         None
     }
 
-    /// The finding, once the log has reached it without another grant of its lease.
+    /// Takes the mismatch, once the log has reached its index without another grant of the lease.
     fn confirmed(&mut self, index: RaftIndex) -> Option<Finding> {
         let finding = self.finding.take_if(|finding| finding.committed <= index)?;
         if finding.granted > finding.known {
@@ -95,7 +96,7 @@ impl Doubts {
         Some(finding)
     }
 
-    /// Asks about a lease, and keeps a TTL that is not the `known` one as the finding.
+    /// Queries a lease, and records a mismatch if its TTL is not the `known` one.
     async fn ask(
         &mut self,
         primary: &Members,
@@ -111,7 +112,7 @@ impl Doubts {
                     committed: primary.committed().await?,
                 });
             }
-            // It has ended, or was granted again.
+            // The lease has expired or was revoked, or its id was granted again.
             Some(_) | None => drop(self.leases.remove(&(known, lease))),
         }
         Ok(())
@@ -119,19 +120,19 @@ impl Doubts {
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Entries that are not written yet would undo a correction, and the checkpoint of a frozen
-    /// primary stays as it is.
+    /// False while unwritten entries could undo a correction, or while the primary is frozen and
+    /// the checkpoint must not change.
     pub(super) fn can_correct_ttls(&self) -> bool {
         self.pipeline.is_settled() && self.checkpoint.frozen.is_none()
     }
 
-    /// Asks the primary about a lease, if one is in doubt, and corrects the ledger.
+    /// Queries the primary if a lease's TTL is unverified, and corrects the ledger.
     pub(super) async fn check_ttls(
         &mut self,
         primary: Option<&Members>,
         stop: &CancellationToken,
     ) -> Result<(), End> {
-        // Only the raft log leaves TTLs in doubt.
+        // Only TTLs from the raft log need verification.
         if self.checkpoint.source != RecordedSource::Raft {
             self.doubts.leases.clear();
         }
@@ -170,7 +171,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             );
             state.set_lease_ttl_min(granted)
         } else {
-            // The members have another election timeout now.
+            // The minimum has dropped: the members now have a different election timeout.
             state.set_lease_ttl_min(DEFAULT_LEASE_TTL_MIN);
             state.set_lease_ttl(lease, granted)
         };
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raised_ttl_tells_of_all_once_the_log_has_reached_it() {
+    fn raised_ttl_settles_all_leases_once_the_log_confirms_it() {
         for (granted, left) in [(8, 0), (75, 0), (3, 3)] {
             let mut doubts = doubts(granted);
             doubts.add([(LeaseId(4), 3600)]);
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_granted_again_tells_nothing() {
+    fn mismatch_is_dropped_when_the_lease_is_granted_again() {
         let mut doubts = doubts(8);
         doubts.add([(LeaseId(2), 8)]);
         assert_eq!(doubts.confirmed(RaftIndex(9)), None);

@@ -1,4 +1,5 @@
-//! The status that a replica publishes.
+//! The watch channels that connect a replica with the status page and its source, and the progress
+//! that is published on them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,33 +18,33 @@ use crate::ledger::checkpoint::Merged;
 use crate::pipeline::{Started, Tally};
 use crate::text::Message;
 
-/// The channels on which a replica publishes its status; clones share them.
+/// A replica's status channels. Clones share the channels.
 #[derive(Clone, Debug, Default)]
 pub struct Shown {
     pub follow: watch::Sender<ReplicaView>,
-    /// The revisions that the entries in the standby made.
+    /// The primary's revision after each recently replicated entry.
     pub history: watch::Sender<RevisionHistory>,
-    /// Up to here the standby lacks only entries that wait for the next revision, as no key shows
-    /// them; 0 if none do.
+    /// The index up to which the standby is effectively current: it is missing only deferred
+    /// entries, which change no key. 0 until an entry is deferred.
     pub covered: watch::Sender<RaftIndex>,
-    /// Members of the primary that are to be asked which release they run.
+    /// Members of the primary whose etcd version must be queried.
     pub unknown: watch::Sender<BTreeMap<MemberId, Started>>,
-    /// The latest installation of a snapshot.
+    /// Progress of the latest snapshot installation.
     pub install: watch::Sender<Option<Progress>>,
-    /// True while it writes entries, false while it waits for some.
+    /// True while the replica writes entries, false while it waits for more.
     pub is_busy: watch::Sender<bool>,
-    /// The primary's revision, as its client port last named it.
+    /// The primary's revision, as last reported by its client API.
     pub head: watch::Sender<Revision>,
-    /// Entries before this index are old: the primary was beyond them a moment ago. The largest
-    /// index while a learner does not know that yet, and 0 for sources that poll the users.
+    /// Entries before this index are outdated: the primary was recently past them. The maximum
+    /// index until a learner knows this, and 0 for sources that poll users.
     pub current_from: watch::Sender<RaftIndex>,
-    /// Until when the backlog of an outage may be replayed exactly by default.
+    /// The deadline until which the default policy replays the backlog of an outage exactly.
     pub replay_deadline: watch::Sender<Option<Instant>>,
-    /// The process is about to end, and has the only copy of its backlog.
+    /// The instance is shutting down, and has the only copy of its backlog.
     pub is_ending: watch::Sender<bool>,
-    /// Why the standby does not take a write, if it does not.
+    /// The error that currently blocks writes to the standby, if any.
     pub trouble: watch::Sender<Option<Message>>,
-    /// Users and roles, as soon as the primary has any.
+    /// The state of auth replication, once the primary has any users or roles.
     pub auth: watch::Sender<Option<AuthView>>,
     pub strays: watch::Sender<StrayView>,
     pub neighbours: Neighbours,
@@ -72,44 +73,44 @@ impl Shown {
     }
 }
 
-/// How far a replica has followed.
+/// The replication progress of a replica.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaView {
-    /// Last entry whose effect was worked out.
+    /// The last entry that was resolved into its effect.
     pub resolved: RaftIndex,
-    /// Last entry whose effect the standby holds.
+    /// The last entry that is stored in the standby.
     pub durable: RaftIndex,
     /// The primary's revision and compact revision at the durable index.
     pub primary_revision: Revision,
     pub compact_revision: Revision,
     pub standby_revision: i64,
-    /// Whether it is to be the primary's, too.
+    /// Whether the standby keeps the primary's revision numbers.
     pub is_aligned: bool,
-    /// Where its history is not the primary's all the same.
+    /// The revisions in which an aligned standby's history differs from the primary's.
     pub merged: Option<Merged>,
-    /// Keys with a lease that were created in another revision than on the primary.
+    /// Leased keys whose create revision differs from the primary's.
     pub strayed: usize,
-    /// The standby's revision at which its history was compacted last, 0 for none.
+    /// The standby revision of the last compaction, or 0.
     pub compacted: i64,
     /// Entries that wait to be resolved.
     pub queued: usize,
-    /// Live keys and leases of the primary.
+    /// Live keys of the primary.
     pub keys: usize,
-    /// True if one of them is in scope.
+    /// True if at least one live key is in scope.
     pub has_scope_keys: bool,
     pub leases: usize,
     pub ledger_bytes: u64,
     /// Whether the primary is frozen at the durable index.
     pub is_frozen: bool,
-    /// The last comparison of all keys.
+    /// The result of the last audit.
     pub checked: Checked,
     pub batches: u64,
-    /// Transactions sent: more than batches if some had to be sent again.
+    /// Transactions sent. Exceeds `batches` if some were retried.
     pub attempts: u64,
     pub last_batch: BatchView,
-    /// The largest value of each figure so far.
+    /// The maximum of each field so far.
     pub largest_batch: BatchView,
-    /// Entries on which members of the primary may have disagreed.
+    /// Entries that members of the primary may have applied differently.
     pub disagreements: Vec<RaftIndex>,
     pub tallies: Vec<(&'static str, Tally)>,
 }
@@ -120,7 +121,7 @@ pub struct BatchView {
     pub ops: usize,
     /// Upper bound on the size of the keys and values in a request.
     pub bytes: usize,
-    /// From sending it to knowing that it is in the standby.
+    /// Time from sending the batch until the standby confirmed it.
     pub took: Duration,
 }
 

@@ -1,17 +1,18 @@
-//! Sends each batch until the standby has it, and never twice.
+//! Applies each transaction to the standby exactly once, retrying as needed. Used by the commit
+//! path and by promotion.
 //!
-//! Every transaction compares the revision that last wrote the checkpoint with the one that we
-//! know, and writes the checkpoint. So of any number of copies of one transaction, sent again or
-//! delayed in the network, at most one can be applied. An answer that was lost is settled by
-//! reading the checkpoint: it names the process and the batch that wrote it.
+//! Every transaction compares the checkpoint key's mod revision with the expected one, and writes
+//! that key. So at most one copy of a transaction is applied, however often it is resent or
+//! delayed. After a lost response the writer reads the checkpoint, which identifies the process and
+//! the batch that wrote it.
 //!
 //! ```text
 //!              applied ----------------------------------------------> done
-//!   send -->   guard failed --> read: ours --------------------------> done
-//!     ^                         read: another's ----------------------> fenced, stop
-//!     |        not applied --> wait -----------------------------------> send
-//!     |        unknown ------> wait, read: ours -----------------------> done
-//!     +------------------------------------ read: unchanged ----> send
+//!   send -->   guard failed --> read: this batch's ------------------> done
+//!     ^                         read: another process's -------------> fenced, stop
+//!     |        not applied --> wait ---------------------------------> send
+//!     |        unknown ------> wait, read: this batch's -------------> done
+//!     +------------------------------------ read: unchanged ---------> send
 //! ```
 
 use std::time::Duration;
@@ -33,7 +34,7 @@ use crate::text::{Escape as _, Message, ToMessage};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Another process moved the checkpoint. Nothing of the batch was written.
+    /// Another process wrote the checkpoint. Nothing of the batch was written.
     #[error(
         "another process writes this stream: the checkpoint {} is {found}; two processes must \
          not replicate one stream, stop one of them. A promotion begins in this way, too",
@@ -48,10 +49,10 @@ pub enum WriteError {
         .key.escaped()
     )]
     Emptied { key: Bytes },
-    /// As before, and it was another replica of the stream.
+    /// Like `Fenced`, but the other writer is an instance that took over the stream's lock.
     #[error("another replica has taken the stream over: the checkpoint is {found}")]
     TakenOver { found: String },
-    /// The standby will never take it as it is. Nothing of the batch was written.
+    /// The standby rejected the request, and a retry will not help. Nothing was written.
     #[error(transparent)]
     Refused(Failure),
 }
@@ -88,9 +89,9 @@ impl From<WriteError> for Fatal {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// The standby's revision that holds it.
+    /// The standby revision of the last transaction.
     pub revision: i64,
-    /// How many requests were sent for it.
+    /// Number of transactions sent, including retries.
     pub attempts: u32,
 }
 
@@ -101,14 +102,14 @@ impl Written {
     }
 }
 
-/// The first `count` transactions of a chain are applied, the last of them in this revision.
+/// The first `count` transactions of a chain were applied, the last of them at `revision`.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     count: usize,
     revision: i64,
 }
 
-/// The only writer of a stream.
+/// Sends a stream's guarded transactions, and tracks the guard for the next one.
 #[derive(Debug)]
 pub struct StreamWriter<S> {
     standby: S,
@@ -119,12 +120,12 @@ pub struct StreamWriter<S> {
 }
 
 const FIRST_WAIT: Duration = Duration::from_millis(20);
-/// A promotion takes a stream for still after twice this time.
+/// A promotion considers a stream idle after twice this time without a write.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
 
 impl<S: Standby> StreamWriter<S> {
-    /// A writer for the checkpoint at `key`, whose next transaction has `guard`;
-    /// `trouble` shows why a batch is waiting, if one is.
+    /// Creates a writer for the checkpoint at `key`, with `guard` for its first transaction. While
+    /// the writer retries, it publishes the error on `trouble`.
     #[must_use]
     pub fn new(
         standby: S,
@@ -146,8 +147,7 @@ impl<S: Standby> StreamWriter<S> {
         &mut self.standby
     }
 
-    /// The standby's revision that holds the checkpoint as it was last written here; None before
-    /// the first one.
+    /// The mod revision of the checkpoint, as this writer knows it. `None` if there is none yet.
     #[must_use]
     pub fn written_at(&self) -> Option<i64> {
         match self.guard {
@@ -156,14 +156,15 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Writes a batch and its record; waits as long as waiting can help.
+    /// Writes a batch together with the checkpoint `record`. Retries transient failures
+    /// indefinitely.
     ///
     /// # Errors
-    /// [`WriteError::Refused`] with [`Failure::TooLarge`] or [`Failure::TooManyOps`] if it must be
-    /// split; every other error ends the stream.
+    /// [`WriteError::Refused`] with [`Failure::TooLarge`] or [`Failure::TooManyOps`] if the batch
+    /// must be split. Every other error ends the stream.
     ///
     /// # Cancel safety
-    /// Not cancel safe: dropped half-way, it is unknown whether the batch was applied.
+    /// Not cancel safe: if the future is dropped, the batch may or may not have been applied.
     pub async fn write(
         &mut self,
         writes: Vec<Nested<Write>>,
@@ -174,11 +175,11 @@ impl<S: Standby> StreamWriter<S> {
         Ok(chain.await?.0)
     }
 
-    /// The same for several batches, each in a revision of its own. Also returns how many were
-    /// written: fewer than all if the standby refuses the next one.
+    /// Like `write`, for several batches that each get their own revision. Also returns how many
+    /// were written, which is fewer than all if the standby rejects the next one as too large.
     ///
-    /// Once begun, a chain is finished with the same records: a delayed proposal may still apply
-    /// any of them, and must be recognised.
+    /// Retries use the same checkpoint values, because a delayed proposal may still apply any of
+    /// them and must be recognised.
     pub async fn write_chain(
         &mut self,
         first: Link,
@@ -220,7 +221,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Sends a chain once, and settles an unclear outcome. None if nothing was applied.
+    /// Sends a chain once, and resolves an unknown outcome. `None` if nothing was applied.
     async fn attempt(&mut self, chain: &Transaction) -> Result<Option<Progress>, WriteError> {
         match self.standby.write(chain).await {
             Ok(TxnAnswer::Applied(revision)) => {
@@ -256,15 +257,15 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Makes sure that the stream is still ours, before something that no transaction can guard.
+    /// Verifies that no other process wrote the checkpoint. Call before a request without a guard.
     pub async fn check(&mut self) -> Result<(), WriteError> {
         self.settle(None).await?;
         self.recovered();
         Ok(())
     }
 
-    /// Raises the standby's revision to this one, as long as the stream is ours; waits as long as
-    /// waiting can help. The revision then.
+    /// Pads the standby's revision up to `to`, and returns the revision reached. Retries transient
+    /// failures, and fails if another process wrote the checkpoint.
     pub(super) async fn raise_revision(
         &mut self,
         stream: &str,
@@ -281,14 +282,14 @@ impl<S: Standby> StreamWriter<S> {
                     self.recovered();
                     return Ok(revision);
                 }
-                // Another process writes the stream.
+                // The guard failed, so another process has written the checkpoint.
                 Ok(_) => self.check().await?,
                 Err(failure) => self.bear(failure).await?,
             }
         }
     }
 
-    /// Reads one value, waiting as long as waiting can help.
+    /// Reads one key. Retries transient failures indefinitely.
     pub async fn read(&mut self, key: &Bytes) -> Result<Option<Stored>, WriteError> {
         loop {
             match self.standby.read(key).await {
@@ -298,11 +299,11 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Reads the value of a key of any size, as [`StreamWriter::read`].
+    /// Reads a value of any size, retrying like [`StreamWriter::read`].
     pub(super) async fn value(&mut self, key: &Bytes) -> Result<Option<Bytes>, WriteError> {
         let range = KeyRange::single(key);
         loop {
-            // Of a single key the answer may be as large as etcd makes one.
+            // With a limit of 1, the client accepts the largest response that etcd can send.
             match self.standby.read_range(&range, 1).await {
                 Ok(found) => return Ok(found.into_iter().next().map(|found| found.value)),
                 Err(failure) => self.bear(failure).await?,
@@ -310,7 +311,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Reads keys with their revisions, as [`StreamWriter::read`].
+    /// Reads keys with their create and mod revisions, retrying like [`StreamWriter::read`].
     pub(super) async fn revisions(
         &mut self,
         range: &KeyRange,
@@ -324,7 +325,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Reads the next page, as [`StreamWriter::read`].
+    /// Reads the next page, retrying like [`StreamWriter::read`].
     pub(super) async fn page(&mut self, pages: &mut Pages) -> Result<Vec<KeyValue>, WriteError> {
         loop {
             match pages.next(&mut self.standby).await {
@@ -337,8 +338,8 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Reads the checkpoint to find out how far `chain` was applied; none if the checkpoint is
-    /// still the one before it.
+    /// Reads the checkpoint to find out how much of `chain` was applied. `None` if the checkpoint
+    /// is unchanged.
     async fn settle(
         &mut self,
         chain: Option<&Transaction>,
@@ -364,7 +365,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// The guard failed, and yet the checkpoint is the one that we know.
+    /// The error for a guard that failed although the checkpoint is unchanged.
     fn never_ours(&self) -> WriteError {
         match self.guard {
             Guard::WrittenAt(_) => self.fenced("changed and changed back"),
@@ -379,7 +380,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Another process wrote the stored record.
+    /// The error for a checkpoint that another process wrote.
     fn moved(&self, stored: &Stored) -> WriteError {
         match Checkpoint::decode(&stored.value) {
             Ok(record) => {
@@ -401,7 +402,7 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Waits before the next attempt, unless the standby has refused for good.
+    /// Backs off before the next attempt, or fails if the standby's refusal is permanent.
     async fn bear(&mut self, failure: Failure) -> Result<(), WriteError> {
         if let Failure::Refused(_) = failure {
             return Err(WriteError::Refused(failure));
@@ -433,14 +434,14 @@ impl<S: Standby> StreamWriter<S> {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LeaseCall {
-    /// With this TTL in seconds.
+    /// The TTL is in seconds.
     Grant(i64),
     Revoke,
 }
 
 impl<S: Standby + Leases> StreamWriter<S> {
-    /// Calls until it is done, as long as the stream is ours; waits as long as waiting can help. No
-    /// guard goes with it, so a late copy must do no harm.
+    /// Retries a lease request until it succeeds, verifying the checkpoint before each attempt.
+    /// Lease requests cannot carry a guard, so a delayed copy must be harmless.
     pub(super) async fn call(&mut self, lease: LeaseId, call: LeaseCall) -> Result<(), WriteError> {
         loop {
             self.settle(None).await?;

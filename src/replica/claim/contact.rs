@@ -1,4 +1,5 @@
-//! The first contact with a standby: its identity, its contents, and whether this stream may write.
+//! The read-only checks at first contact with a standby: its identity, its contents, and whether
+//! the stream may write to it.
 
 use super::others;
 use super::refusal::{Claim, ContactError, failed};
@@ -16,16 +17,16 @@ pub struct Contact {
     pub checkpoint: Option<Checkpoint>,
     pub cluster: ClusterId,
     pub revision: i64,
-    /// Its `--max-txn-ops`.
+    /// The standby's `--max-txn-ops`.
     pub txn_ops_max: usize,
 }
 
 const KEYS_SHOWN: usize = 3;
 
-/// Asks a standby everything that must be known before the first write. Writes nothing.
+/// Reads everything that must be known before the first write, and checks the claim.
 ///
 /// # Errors
-/// [`ContactError`]; only `Unreachable` is worth another attempt.
+/// [`ContactError`]. Only `Unreachable` is worth retrying.
 pub async fn first_contact<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -48,7 +49,7 @@ pub async fn first_contact<S: Standby>(
     };
     let txn_ops_max = standby.txn_ops_max().await.map_err(failed)?;
     let ranges = claim.scope.standby_ranges().len();
-    // Beside the compares of the checkpoint and of a promotion.
+    // Two comparisons are needed for the checkpoint and the promotion record.
     let most = txn_ops_max.saturating_sub(2);
     if guard == Guard::NothingThere && ranges > most {
         return Err(ContactError::TooManyRanges { ranges, most });
@@ -62,7 +63,7 @@ pub async fn first_contact<S: Standby>(
     })
 }
 
-/// Fails with [`ContactError::Promoted`] if the stream has ended.
+/// Fails with [`ContactError::Promoted`] if the standby was promoted.
 pub async fn check_not_promoted<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -70,7 +71,7 @@ pub async fn check_not_promoted<S: Standby>(
     unless_promoted(standby, stream).await.map(drop)
 }
 
-/// The checkpoint with its guard, if the stream has begun.
+/// The checkpoint and its guard, if the stream exists. Fails if the standby was promoted.
 pub(in crate::replica) async fn unless_promoted<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -96,8 +97,8 @@ fn has_new_nodes(record: &Checkpoint, claim: &Claim<'_>) -> bool {
     record.scope != *wanted && [record.scope.mode, wanted.mode] == [Mode::ZooKeeper; 2]
 }
 
-/// A stream from ZooKeeper compares its whole scope at each start, so that may change. Keys outside
-/// it stay in the ledger, and are followed again when their prefix returns.
+/// A ZooKeeper stream compares its whole scope at each start, so the scope may change. Keys outside
+/// the new scope stay in the ledger, and are replicated again if their prefix is added back.
 fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
     tracing::warn!(previous = %record.scope, "the prefixes of the stream have changed");
     record.scope = claim.scope.prefixes().clone();
@@ -109,7 +110,7 @@ fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
     record
 }
 
-/// Fails if another stream writes to the same keys, unless both share them.
+/// Fails if another stream writes the same keys, unless both are shared.
 pub async fn check_no_overlap<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,

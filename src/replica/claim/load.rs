@@ -1,4 +1,5 @@
-//! Loads the ledger of a standby, or begins one.
+//! Loads a stream's ledger from the standby, or creates a new one if there is none or it is
+//! damaged.
 
 use std::time::{Duration, Instant};
 
@@ -28,11 +29,11 @@ enum LoadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     Everything,
-    /// Leases with their keys, users and roles: no key without a lease.
+    /// Only leases with their keys, users and roles. Keys without a lease are skipped.
     Leases,
 }
 
-/// The primary state at a checkpoint that no longer moves.
+/// Loads the ledger at a checkpoint that is no longer advancing, in one attempt.
 pub(in crate::replica) async fn ledger_of<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -46,7 +47,7 @@ pub(in crate::replica) async fn ledger_of<S: Standby>(
     })
 }
 
-/// Loads the primary state from the standby; none if told to stop. Waits while it does not answer.
+/// Loads the primary state from the standby, retrying while it is unavailable. `None` if cancelled.
 pub(super) async fn load<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -60,7 +61,7 @@ pub(super) async fn load<S: Standby>(
     load_held(standby, claim.stream, checkpoint, rules, stop).await
 }
 
-/// The primary's state at a checkpoint, as [`load`].
+/// Like [`load`], for an existing checkpoint.
 async fn load_held<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -114,7 +115,7 @@ async fn load_held<S: Standby>(
     }
 }
 
-/// Reloads the state after finishing a deletion that was under way at the first load.
+/// Reloads the state after completing a bulk delete that was in progress at the first load.
 pub(super) async fn load_again<S: Standby>(
     standby: &mut S,
     stream: &str,
@@ -122,7 +123,7 @@ pub(super) async fn load_again<S: Standby>(
     checkpoint: Checkpoint,
     stop: &CancellationToken,
 ) -> Result<Option<(Checkpoint, Loaded)>, Fatal> {
-    // It holds nothing then, and the checkpoint names the ledger that it begins.
+    // The state is empty in this case, and the checkpoint already refers to its new ledger.
     if checkpoint.is_by_content() && before.ledger.place() == &checkpoint.ledger {
         return Ok(Some((checkpoint, before)));
     }
@@ -135,17 +136,18 @@ fn begin(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> (Checkpoint, Loa
     let digest_key = new_digest_key();
     let scope = claim.scope.prefixes().clone();
     let checkpoint = Checkpoint {
-        // Both clusters are new then, if the primary's log comes from its first entry.
+        // An empty standby is at revision 1, like the primary before its first entry. So it is
+        // aligned if the log is replayed from the start.
         numbering: Numbering::new(contact.revision == 1),
         ..Checkpoint::beginning(claim.primary, *digest_key.random(), scope)
     };
     let ledger = Ledger::new(claim.stream, None, &digest_key);
-    // The log begins with the members that the cluster was made of.
+    // The log starts with the entries that add the initial members.
     let state = PrimaryState::new(settings(digest_key, rules, 1), Position::START);
     (checkpoint, Loaded { state, ledger })
 }
 
-/// Nothing in the ledger counts: a snapshot is to be compared with the standby's own keys.
+/// Discards the ledger, so that the next snapshot is compared with the standby's keys.
 pub(super) fn without_ledger(
     stream: &str,
     checkpoint: &Checkpoint,
@@ -182,7 +184,7 @@ async fn load_once<S: Standby>(
     rules: Rules,
     wanted: Wanted,
 ) -> Result<Loaded, LoadError> {
-    // The state is that of members that ran another release, perhaps.
+    // The members may have run a different etcd version when the state was recorded.
     let before = checkpoint.releases.map(|releases| releases.lowest);
     let rules = before
         .and_then(|version| Rules::of(version).ok())
@@ -207,7 +209,7 @@ async fn load_once<S: Standby>(
     }
     for range in [Some(base), journals, Some(group)].into_iter().flatten() {
         let mut pages = Pages::new(range.clone());
-        // The base's range may hold more than counts, if it was written twice.
+        // The base's range may contain stale chunks if the base was written twice.
         while loader.next_key().is_some_and(|key| range.contains(&key)) {
             let page = pages.next(standby).await.map_err(LoadError::Standby)?;
             if page.is_empty() {

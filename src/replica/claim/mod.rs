@@ -1,11 +1,13 @@
-//! From the first question to a standby to the right to write it. IO.
+//! Turns a standby into a `Replica`: checks that the stream may write to it, loads the ledger, and
+//! fences earlier writers. Live sources and replays from files both start here.
 //!
 //! ```text
-//! Claimable::search: may this stream write? load the standby's state       reads
-//! Claimable::take:   a checkpoint in our own name                          writes
+//! Claimable::search: check the standby, and load its state          read-only
+//! Claimable::take:   write a checkpoint with a new writer id        writes
 //! ```
 //!
-//! Streams from a running primary and from files begin alike here.
+//! The directory contains the first-contact checks and their errors, the check for overlapping
+//! streams, and the loading of the ledger.
 
 mod contact;
 mod load;
@@ -46,7 +48,7 @@ pub use refusal::{Claim, ContactError, if_unreadable};
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// A standby that this stream may write, with the state loaded from it. Nothing is written yet.
+/// A standby that this stream may write, with its loaded state. Nothing has been written yet.
 #[derive(Debug)]
 pub struct Claimable<S> {
     standby: S,
@@ -57,8 +59,8 @@ pub struct Claimable<S> {
 }
 
 impl<S: Standby> Claimable<S> {
-    /// Asks the standby whether it may be written, and loads its state; none if told to stop. Waits
-    /// while it does not answer, and passes the reason to `show`.
+    /// Checks that the stream may write to the standby, and loads its state. Retries while the
+    /// standby is unavailable, and passes the reason to `show`. `None` if cancelled.
     pub async fn search(
         mut standby: S,
         options: ReplicaOptions,
@@ -108,23 +110,23 @@ impl<S: Standby> Claimable<S> {
         self.contact.cluster
     }
 
-    /// The checkpoint to go on from; at index 0 where there is none yet.
+    /// The checkpoint to resume from; at index 0 for a new stream.
     #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
-    /// True if the stream begins here.
+    /// True if the standby has no checkpoint of this stream yet.
     #[must_use]
     pub fn is_first(&self) -> bool {
         self.contact.guard == Guard::NothingThere
     }
 
-    /// We are this member of the primary.
+    /// Records the learner's member id in the primary.
     #[must_use]
     pub fn of_member(mut self, member: MemberId) -> Self {
         let before = self.checkpoint.member;
-        // A database that was made for the standby knows of no member yet.
+        // A seeded database has no member id yet.
         if before != member && before != MemberId(0) && !self.is_first() {
             tracing::info!(%before, now = %member, "we were added to the primary again");
         }
@@ -132,7 +134,7 @@ impl<S: Standby> Claimable<S> {
         self
     }
 
-    /// We are this replica, and have the lock.
+    /// Records this instance as the holder of the lock.
     #[must_use]
     pub fn held_by(mut self, holder: Holder) -> Self {
         self.checkpoint.holder = Some(holder);
@@ -141,9 +143,9 @@ impl<S: Standby> Claimable<S> {
 }
 
 impl<S: Standby + Leases> Claimable<S> {
-    /// Writes a checkpoint in our own name: from then on no other process writes this stream. A
-    /// deletion that was under way is done first, and the checkpoint is past it then. None if told
-    /// to stop.
+    /// Writes a checkpoint with a new writer id, which fences all other writers of the stream. Then
+    /// completes an interrupted bulk delete, if any, and advances the checkpoint past it. `None` if
+    /// cancelled.
     pub async fn take(
         self,
         shown: Shown,
@@ -163,10 +165,10 @@ impl<S: Standby + Leases> Claimable<S> {
         (checkpoint.writer, checkpoint.batch) = (fastrand::u64(1..), 0);
         let key = reserved::checkpoint_key(&options.stream);
         let mut writer = StreamWriter::new(standby, key, contact.guard, shown.trouble.clone());
-        // The state that we read is still current: each record of the ledger is written together
-        // with the checkpoint, which this transaction compares. It would cost an aligned standby a
-        // revision: once it is one, the lock keeps others away until the first batch. The last
-        // batch of another process may have come after the first question.
+        // If this write succeeds, the loaded state is still current, because the ledger only
+        // changes together with the checkpoint. An aligned standby skips the write, which would
+        // cost a revision, and relies on the lock until the first batch. Another process may have
+        // written its last batch after `contact.revision` was read.
         let mut at = contact.revision.max(writer.written_at().unwrap_or(0));
         let is_first = contact.guard == Guard::NothingThere;
         let record = first_record(&contact, &checkpoint);
@@ -216,8 +218,8 @@ impl<S: Standby + Leases> Claimable<S> {
     }
 }
 
-/// The checkpoint in our own name. If a snapshot is only asked for, it keeps describing the
-/// standby's contents until the snapshot arrives.
+/// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to
+/// describe the standby's contents until the snapshot arrives.
 fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     match &contact.checkpoint {
         Some(held) if held.resync && checkpoint.is_by_content() => Checkpoint {
@@ -231,8 +233,8 @@ fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     }
 }
 
-/// Finishes a deletion, if the stored checkpoint has one, and returns the standby's revision and
-/// state afterwards. None if told to stop.
+/// Completes the bulk delete in the stored checkpoint, if any, and returns the standby's revision
+/// and state afterwards. `None` if cancelled.
 async fn finish<S: Standby + Leases>(
     writer: &mut StreamWriter<S>,
     options: &ReplicaOptions,
@@ -243,7 +245,7 @@ async fn finish<S: Standby + Leases>(
     if record.deletion.is_none() {
         return Ok(Some((at, checkpoint, held)));
     }
-    // A snapshot is only asked for: until it is there the standby can be promoted as it is.
+    // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
     let mut deleting = Deleting {
         writer,
@@ -266,7 +268,7 @@ async fn finish<S: Standby + Leases>(
     Ok(read.map(|(checkpoint, held)| (at, checkpoint, held)))
 }
 
-/// Waits until the standby answers; none if told to stop.
+/// Retries the first contact until the standby responds. `None` if cancelled.
 async fn contact<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -291,7 +293,7 @@ async fn contact<S: Standby>(
     }
 }
 
-/// Bears with a standby that does not answer, and tells the log once.
+/// Backoff for an unavailable standby, which logs each new error only once.
 #[derive(Debug)]
 pub(super) struct Patience {
     backoff: Backoff,
@@ -308,7 +310,7 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// How long to wait after an error before the next attempt; an error if waiting does not help.
+    /// The delay before the next attempt, or an error if retrying cannot help.
     pub(super) fn after<S: Standby>(
         &mut self,
         error: ContactError,
@@ -327,7 +329,7 @@ impl Patience {
         Ok(self.backoff.next_wait())
     }
 
-    /// True if something else was said last.
+    /// True if `what` differs from the previous message.
     pub(super) fn is_news(&mut self, what: &str) -> bool {
         let is_news = self.said != what;
         what.clone_into(&mut self.said);

@@ -1,4 +1,5 @@
-//! The other streams of a standby: no two may write to the same keys, unless both share them.
+//! Finds other streams in the standby whose scope overlaps a claim. Two streams may write the same
+//! keys only if both are shared.
 
 use bytes::Bytes;
 
@@ -9,19 +10,19 @@ use crate::pipeline::reserved;
 use crate::pipeline::scope::Scope;
 use crate::replica::standby::Standby;
 
-/// A stream but this one that writes to the same keys.
+/// Another stream that writes some of the same keys.
 pub(super) struct Sharing {
     pub(super) stream: String,
-    /// Some of the keys.
+    /// One overlapping range.
     pub(super) keys: KeyRange,
-    /// When it wrote last, in seconds since 1970.
+    /// The Unix time of the stream's last write, in seconds.
     pub(super) time: u64,
 }
 
-/// A stream but this one whose checkpoint says that it writes to the same keys.
+/// Finds another stream whose checkpoint has a conflicting scope.
 ///
 /// # Errors
-/// [`ContactError::Unreadable`] for a checkpoint that does not tell which keys its stream writes.
+/// [`ContactError::Unreadable`] if a checkpoint cannot be decoded, so that its scope is unknown.
 pub(super) async fn sharing<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
@@ -36,7 +37,8 @@ pub(super) async fn sharing<S: Standby>(
             None => KeyRange::single(&found.key),
             Some(stream) => {
                 let key = reserved::checkpoint_key(stream);
-                // Our own may have come meanwhile, late; then the first transaction does nothing.
+                // A delayed write may have created this stream's own checkpoint meanwhile. The
+                // guard of the first transaction then fails.
                 if stream != claim.stream
                     && let Some(stored) = standby.read(&key).await.map_err(failed)?
                     && let Some(shared) = shared(stream, &stored.value, claim.scope)?
@@ -46,7 +48,7 @@ pub(super) async fn sharing<S: Standby>(
                 KeyRange::prefix(&reserved::stream_prefix(stream).into())
             }
         };
-        // The rest of the range begins after the records just found.
+        // Continue after the records just examined.
         rest = range.without(&after).pop().filter(|left| {
             let is_after = |end: &Bytes| left.start() >= end;
             after.end().is_some_and(is_after)

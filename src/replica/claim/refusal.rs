@@ -1,4 +1,5 @@
-//! A stream's claim on a standby, and the reasons to refuse it. Pure.
+//! A stream's claim on a standby, and the errors with which it is rejected, including their exit
+//! codes and messages. Pure.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -14,18 +15,18 @@ use crate::pipeline::scope::{self, Scope};
 use crate::replica::standby::Failure;
 use crate::text::{Command, Escape as _, Message, Side, ToMessage, message};
 
-/// How a process intends to use a standby.
+/// The stream, primary and scope that a process intends to replicate into a standby.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim<'a> {
     pub stream: &'a str,
     pub primary: ClusterId,
-    /// Which keys of the standby are to be the stream's.
+    /// The keys of the standby that the stream will write.
     pub scope: &'a Scope,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContactError {
-    /// It cannot be reached, or has no quorum; waiting may help.
+    /// The standby is unreachable or has no quorum. Retrying may help.
     #[error("{}", self.to_message())]
     Unreachable(Failure),
     #[error("{}", self.to_message())]
@@ -43,10 +44,10 @@ pub enum ContactError {
         shown(.keys)
     )]
     NotEmpty {
-        /// The standby.
+        /// The standby's cluster id.
         cluster: ClusterId,
         stream: String,
-        /// Some of the keys.
+        /// A sample of the keys.
         keys: Vec<Bytes>,
     },
     #[error(
@@ -59,13 +60,13 @@ pub enum ContactError {
         primary: ClusterId,
         index: RaftIndex,
     },
-    /// While a replica waited for the lock.
+    /// A command took over the stream while this instance was waiting for the lock.
     #[error(
         "a replay, a resync or a promotion has taken stream {0:?} from the replica that wrote it: \
          this one ends, too; start it again after a replay or a resync"
     )]
     TakenAway(String),
-    /// The checkpoint was made from another cluster.
+    /// The checkpoint belongs to a different primary.
     #[error(
         "the checkpoint of stream {stream:?} was made from cluster {found}, and this primary is \
          {expected}: use another --stream and an empty standby, or name the right primary"
@@ -75,7 +76,7 @@ pub enum ContactError {
         found: ClusterId,
         expected: ClusterId,
     },
-    /// The checkpoint was made with other prefixes.
+    /// The checkpoint was created with different prefixes.
     #[error(
         "the checkpoint of stream {stream:?} was made with another scope: it has {found}, and this \
          process {expected}; what a stream replicates stays the same: give the same prefixes again, \
@@ -90,20 +91,20 @@ pub enum ContactError {
     OtherStream {
         stream: String,
         other: String,
-        /// Some keys of both.
+        /// One overlapping range.
         shared: KeyRange,
-        /// When the other one wrote last, in seconds since 1970; 0 if that is not known.
+        /// The Unix time of the other stream's last write, in seconds; 0 if unknown.
         time: u64,
     },
-    /// The standby cannot be asked about all of the scope at once.
+    /// The first transaction cannot verify that the whole scope is empty.
     #[error(
         "the scope has {ranges} ranges of keys on the standby, and one transaction of it looks at \
          {most} at most: raise --max-txn-ops on the standby, or use fewer prefixes"
     )]
     TooManyRanges {
-        /// Ranges of the scope.
+        /// The number of ranges in the scope.
         ranges: usize,
-        /// How many can be looked at.
+        /// The number of ranges that one transaction can compare.
         most: usize,
     },
     #[error(
@@ -114,7 +115,7 @@ pub enum ContactError {
         stream: String,
         why: checkpoint::CheckpointError,
     },
-    /// The checkpoint of another stream has a scope that is none.
+    /// Another stream's checkpoint has an invalid scope.
     #[error("{}", self.to_message())]
     UnreadableScope {
         stream: String,
@@ -123,7 +124,7 @@ pub enum ContactError {
 }
 
 impl ContactError {
-    /// The code with which it ends the process; none if waiting can help.
+    /// The exit code, or `None` if retrying may help.
     pub(super) fn exit(&self) -> Option<Exit> {
         match self {
             Self::Unreachable(_) => None,
@@ -189,8 +190,8 @@ fn delete_records(stream: &str) -> Command {
     Command::etcdctl(Side::Standby, "del --prefix --").arg(reserved::stream_prefix(stream))
 }
 
-/// The remedy for a checkpoint that cannot be read. Clients may use the cluster that has it, so no
-/// operator is told to delete its keys.
+/// The remedy for an unreadable checkpoint. It does not suggest deleting keys, because clients may
+/// be using that cluster.
 #[must_use]
 pub fn if_unreadable(stream: &str) -> String {
     format!(
@@ -199,7 +200,8 @@ pub fn if_unreadable(stream: &str) -> String {
     )
 }
 
-/// A process that has nothing to write leaves its checkpoint as it is, so this is no proof.
+/// An idle instance does not write its checkpoint, so an old time does not prove that the stream
+/// has stopped.
 fn last_wrote(time: u64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_secs(time));
     let time = time.filter(|time| *time > UNIX_EPOCH);
@@ -216,7 +218,7 @@ pub(in crate::replica) fn failed(failure: Failure) -> ContactError {
     ContactError::Unreachable(failure)
 }
 
-/// No key of a stream is in the range that is ours.
+/// A full scope is split around the reserved range, so its first part is shown as "every key".
 fn range_for_people(range: &KeyRange) -> String {
     let is_first = range.start().iter().all(|byte| *byte == 0);
     if is_first && range.end() == Some(reserved::range().start()) {

@@ -1,4 +1,5 @@
-//! Builds a state from the standby's own keys, for when there is no ledger to trust. IO.
+//! Builds a primary state from the standby's keys, as the baseline for a comparison when the ledger
+//! is not valid.
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
@@ -6,11 +7,11 @@ use crate::pipeline::scope::Scope;
 use crate::replica::standby::{Pages, Standby};
 use crate::replica::writer::{StreamWriter, WriteError};
 
-/// Reads the standby's keys in `scope`, under the primary's names, into a state that knows their
-/// values but not their revisions.
+/// Reads the standby's keys in `scope` into a state, under their names on the primary. The state
+/// has digests of the values, but no revisions.
 ///
 /// # Errors
-/// [`WriteError::Refused`] if the standby refuses to be read; other failures are waited out.
+/// [`WriteError::Refused`] if the standby rejects the reads. Other failures are retried.
 pub(in crate::replica) async fn content_of<S: Standby>(
     writer: &mut StreamWriter<S>,
     scope: &Scope,

@@ -1,5 +1,5 @@
-//! The difference between a snapshot and the standby, in parts and in the order of keys. Pure over
-//! a [`PageSource`].
+//! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
+//! order. Pure over a [`PageSource`].
 
 use bytes::Bytes;
 use itertools::EitherOrBoth::{Both, Left, Right};
@@ -13,23 +13,23 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::{self, PageSource};
 use crate::snapshot::{Contents, LiveKey, ValueAt, ValueReader};
 
-/// Operations in one part. Beyond this the standby takes no more of them per second.
+/// Operations per part. Larger parts do not increase the standby's throughput.
 const OPS_MAX: usize = 1_000;
-/// Keys in one part, so that even where nothing differs the progress is seen.
+/// Keys compared per part, so that progress is reported even if nothing differs.
 const COMPARED_MAX: usize = 50_000;
 const LEASES_MAX: usize = 20_000;
-/// The overhead of a row in a request, on top of its key (twice) and its value.
+/// Encoding overhead of a row in a request, in addition to its key (twice) and its value.
 const ROW_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Revisions of the primary that were replayed one by one.
+    /// Revisions of the primary that were replayed individually.
     pub revisions: usize,
-    /// Keys of the snapshot that were looked at.
+    /// Keys of the snapshot that were compared.
     pub compared: usize,
     pub puts: usize,
     pub deletes: usize,
-    /// Keys that the standby had with the same value, and other revisions.
+    /// Keys that the standby already had with the same value, but different revisions.
     pub same_value: usize,
     pub value_bytes: u64,
 }
@@ -37,18 +37,18 @@ pub struct Tally {
 pub(super) struct Diff<'a, S> {
     pub(super) source: &'a S,
     pub(super) contents: &'a Contents,
-    /// The standby.
+    /// The standby's state.
     pub(super) before: &'a PrimaryState,
     pub(super) scope: &'a Scope,
     pub(super) bytes_max: usize,
 }
 
-/// Stands for a digest until the value is read.
+/// Placeholder for a digest until the value is read.
 const UNREAD: [u8; 16] = [0; 16];
 
 impl<S: PageSource> Diff<'_, S> {
-    /// Sends the new leases, then the keys; a part may be empty. Returns the snapshot's state, for
-    /// [`rest`].
+    /// Sends the new leases, then the changed keys. A part may be empty. Returns the snapshot's
+    /// state, to be passed to [`rest`].
     pub(super) fn walk(
         &self,
         settings: ResolverSettings,
@@ -95,16 +95,16 @@ impl<S: PageSource> Diff<'_, S> {
         }))
     }
 
-    /// One history gives a revision to one write only.
+    /// Compares metadata only: within one history, a key's revision identifies its value.
     fn is_same(&self, old: &KeyMeta, live: &LiveKey<'_>) -> bool {
-        // After a restore from a backup a key may name a lease that is gone.
+        // After a restore from a backup, a key may refer to a lease that no longer exists.
         let leases = &self.contents.leases;
         let has_lease = leases.binary_search_by_key(&live.lease, |lease| lease.id);
         *old == meta(live, old.digest)
             && self.before.lease(old.lease).is_some() == has_lease.is_ok()
     }
 
-    /// Adds rows for the keys at these places of the snapshot.
+    /// Reads the `wanted` values from the snapshot, and adds their rows to `change`.
     fn read(
         &self,
         wanted: Vec<(ValueAt, usize)>,
@@ -144,13 +144,13 @@ fn meta(live: &LiveKey<'_>, digest: Digest) -> KeyMeta {
     }
 }
 
-/// They go before keys, so that keys find their leases.
+/// The leases that are new or have a different TTL. They must be applied before their keys.
 pub(super) fn new_leases(contents: &Contents, before: &PrimaryState) -> Change {
     let leases = contents.leases.iter().map(|lease| (lease.id, lease.ttl));
     Change::granting(leases.filter(|(id, ttl)| before.lease(*id).map(Lease::ttl) != Some(*ttl)))
 }
 
-/// The difference in everything but keys and new leases.
+/// The remaining difference: everything except keys and new leases.
 pub(super) fn rest(before: &PrimaryState, after: &PrimaryState) -> Change {
     let ended = before.leases().filter(|(id, _)| after.lease(*id).is_none());
     let auth = AuthChange::between(before.auth(), after.auth());

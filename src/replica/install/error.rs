@@ -1,4 +1,4 @@
-//! Why a snapshot was not installed.
+//! The errors of a snapshot installation, with their exit codes and messages.
 
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::exit::{Exit, Halt};
@@ -8,8 +8,8 @@ use crate::replica::{CommitError, WriteError};
 use crate::snapshot;
 use crate::text::{Command, Message, ToMessage, message};
 
-/// Why a snapshot was not installed. The part already written is in the ledger, so the next
-/// installation goes on from there.
+/// Why a snapshot was not installed. The ledger includes whatever was already written, so the next
+/// installation resumes from there.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     #[error("open the snapshot: {0}")]
@@ -28,20 +28,20 @@ pub enum InstallError {
         /// The index in the database.
         found: RaftIndex,
     },
-    /// The primary went back.
+    /// The primary was rolled back to before the checkpoint.
     #[error("{}", self.to_message())]
     Older {
         /// The snapshot's revision.
         found: Revision,
-        /// The checkpoint's.
+        /// The checkpoint's revision.
         held: Revision,
     },
-    /// The primary has rewritten a revision that the standby already holds.
+    /// The primary has rewritten a revision that the standby has already replicated.
     #[error("{}", self.to_message())]
     Rewritten {
         key: ShownKey,
         revision: Revision,
-        /// The checkpoint's.
+        /// The checkpoint's revision.
         held: Revision,
     },
     #[error(
@@ -58,7 +58,7 @@ pub enum InstallError {
 }
 
 impl InstallError {
-    /// True if the snapshot is of another history than the standby.
+    /// True if the snapshot's history has diverged from the standby's.
     #[must_use]
     pub fn is_new_history(&self) -> bool {
         matches!(self, Self::Older { .. } | Self::Rewritten { .. })

@@ -1,4 +1,6 @@
-//! Brings the standby to the state of a snapshot of the primary, by writing the differences.
+//! Installs a snapshot of the primary by writing only its differences from the standby. The
+//! directory contains the reader thread, the history check, the replay of revisions, the diff, and
+//! the loop that commits the updates.
 //!
 //! ```text
 //! database --read--> Contents --+
@@ -6,15 +8,15 @@
 //! the standby's state ----------+
 //! ```
 //!
-//! - The standby's state comes from the ledger or, if there is no ledger to trust, from the
-//!   standby's own keys. Where the ledger knows a key with the snapshot's revisions nothing is read
-//!   or written.
-//! - Each update is a transaction with the checkpoint, which says that a snapshot is being
-//!   installed, and with its journal. So the ledger always describes the standby exactly, and after
-//!   a crash the next installation starts there, even with a different snapshot.
+//! - The standby's state comes from the ledger or, if the ledger is not valid, from the standby's
+//!   keys. A key that has the snapshot's revisions in the ledger is neither read nor written.
+//! - Each update is one transaction with its journal and a checkpoint that marks the installation
+//!   as in progress. So the ledger always describes the standby exactly, and after a crash the next
+//!   installation resumes from there, even with a different snapshot.
 //! - An aligned standby gets the changes since its revision in their original order, one revision
-//!   at a time, if the snapshot's history reaches back so far and there is time (`backlog`).
-//! - The last transaction says that the standby is at the snapshot's index.
+//!   at a time, if the snapshot's history reaches back that far and the merge policy allows the
+//!   time.
+//! - The last transaction sets the checkpoint to the snapshot's index.
 
 mod content;
 mod diff;

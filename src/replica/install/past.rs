@@ -1,8 +1,9 @@
-//! Is a snapshot of the history that the standby was made from? Pure.
+//! Checks, before an installation, that a snapshot belongs to the history that the standby has
+//! replicated. Pure.
 //!
-//! One history writes a key at one revision in one way only, and with one value. So the standby
-//! must have every write that the snapshot has at a revision the standby holds. Our own keys are
-//! left out: a primary that was a standby before has some, and they never come over.
+//! Within one history, a key and a revision determine the write and its value. So the standby must
+//! have every write that the snapshot has at an already replicated revision. etcd-syncer's reserved
+//! keys are excluded: a primary that used to be a standby has some, and they are never replicated.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DatabaseError, LiveKey, LiveKeys};
 
-/// The first key of the snapshot that existed at revision `held`, and that `before`, the state at
-/// that revision, lacks or has in another form. Only keys in `known` count.
+/// The first key of the snapshot that existed at revision `held`, but is missing or different in
+/// `before`, the state at that revision. Only keys in `known` are checked.
 pub(super) fn contradiction(
     snapshot: &LiveKeys,
     digests: &[Digest],
@@ -45,15 +46,15 @@ pub(super) fn contradiction(
     })
 }
 
-/// The first key of `before` that the snapshot has not deleted, but never had: its history has the
-/// revision that wrote the key, without the key.
+/// The first key of `before` that never existed in the snapshot's history: the revision that wrote
+/// the key is not compacted, and does not contain the key.
 pub(super) fn never_written(
     source: &impl PageSource,
     snapshot: &Contents,
     before: &PrimaryState,
     known: &Scope,
 ) -> Result<Option<(Bytes, Revision)>, DatabaseError> {
-    // Revision 1 writes no key.
+    // An empty etcd cluster starts at revision 1, which writes no key.
     let history = snapshot.compaction.revision().0.max(1) + 1..=snapshot.revision.0;
     let pairs = merge_join_by(before.keys(), snapshot.keys.iter(), |(key, _), live| {
         (*key).cmp(live.key)

@@ -1,4 +1,4 @@
-//! How far an installation is, for the status page. Pure; the time is an argument.
+//! The progress of a snapshot installation, for the status page. Pure; the time is an argument.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,15 @@ use crate::etcd::ids::RaftIndex;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Progress {
     pub index: RaftIndex,
-    /// Size of its database.
+    /// The size of the snapshot's database file.
     pub bytes: u64,
     pub stage: Stage,
     pub began: Instant,
-    /// When reading the database was done.
+    /// When the database had been read.
     pub read: Option<Instant>,
-    /// When the standby was at the snapshot's index.
+    /// When the standby reached the snapshot's index.
     pub finished: Option<Instant>,
-    /// Live keys in the snapshot, once it is read.
+    /// Live keys in the snapshot; 0 until it has been read.
     pub keys: usize,
     pub tally: Tally,
 }
@@ -24,7 +24,8 @@ pub struct Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     Reading,
-    /// Its history is written one revision at a time, so the standby is whole at every moment.
+    /// The snapshot's history is being written one revision at a time, so the standby stays
+    /// consistent.
     Replaying,
     Writing,
     /// The standby is at the snapshot's index.
@@ -44,7 +45,7 @@ impl Stage {
 }
 
 impl Progress {
-    /// Time left at the pace so far; None before there is one.
+    /// The estimated time remaining, or `None` until a rate is known.
     #[must_use]
     pub fn left(&self, now: Instant) -> Option<Duration> {
         let since = self.read.filter(|_| self.stage == Stage::Writing)?;

@@ -1,4 +1,5 @@
-//! Reads a snapshot on a thread of its own, and sends the updates that are to be written. IO.
+//! Reads and validates a snapshot on a blocking thread, and sends the resulting updates to the
+//! installation loop.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,10 +20,11 @@ use crate::pipeline::scope::Scope;
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, DbFile, LeaseRecord};
 
-/// Updates that are read ahead. Each may be as large as a batch.
+/// The number of updates to read ahead. Each may be as large as a batch.
 const QUEUE_LEN: usize = 16;
 
-/// A database to install, with its place in the primary's log and the members there.
+/// A database file to install, with its position in the primary's log and the membership at that
+/// position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
     pub path: PathBuf,
@@ -35,16 +37,18 @@ pub struct Target {
 /// The state that a snapshot is compared with.
 pub(super) struct Baseline {
     pub(super) before: PrimaryState,
-    /// The revision of which the standby holds everything, if it holds one.
+    /// The primary revision that the standby has replicated completely, if any.
     pub(super) held: Option<Revision>,
-    /// That revision came from this primary's log: its history must still say the same of it.
+    /// `held` came from this primary's log, so the snapshot's history must agree with the standby
+    /// up to that revision.
     pub(super) is_followed: bool,
-    /// Users and leases without keys came by polls, so they may be newer than the snapshot's.
+    /// Users and leases without keys were polled, so they may be newer than the snapshot's.
     pub(super) is_polled: bool,
-    /// The snapshot's history is replayed as long as this is set.
+    /// The snapshot's history is replayed while this is true.
     pub(super) replays: Arc<AtomicBool>,
     pub(super) scope: Arc<Scope>,
-    /// The keys that the ledger is sure to have: a watch may lack the right to read the others.
+    /// The keys that the ledger is certain to contain. A watch may have no permission to read the
+    /// others.
     pub(super) ledger_scope: Arc<Scope>,
 }
 
@@ -71,7 +75,7 @@ pub(super) fn start(
     (reading, messages)
 }
 
-/// A database that can be read for as long as the installation goes on.
+/// A database file whose reads fail once the installation is cancelled.
 struct Awaited<'a> {
     file: DbFile,
     messages: &'a mpsc::Sender<Message>,
@@ -90,7 +94,7 @@ impl PageSource for Awaited<'_> {
     }
 }
 
-/// Runs on a thread of its own, as it reads files and compares many keys.
+/// Must run on a blocking thread: it reads files and compares many keys.
 fn read(
     target: &Target,
     mut known: Baseline,
@@ -107,11 +111,11 @@ fn read(
     } else if known.is_polled {
         keep_polled(&mut contents, target, &known)?;
     }
-    // Up to 3.4 not every entry is noted in the database.
+    // Up to etcd 3.4, the database's consistent index does not advance with every entry.
     contents.raft.index = target.index;
     let keys = contents.keys.len();
     let revision = contents.revision;
-    // The receiver goes away when the standby cannot be written, which it reports itself.
+    // The receiver is dropped when a write to the standby fails, and reports that error itself.
     let send = |message| messages.blocking_send(message).is_ok();
     send(Message::Contents { keys, revision });
     let at = |revision| Position {
@@ -142,7 +146,7 @@ fn read(
     last.change.merge(&rest(&known.before, &state));
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     let end = Update {
-        // Keys may have come and gone in the revisions that are left out.
+        // Keys may have been created and deleted in the skipped revisions.
         is_merged: last.is_merged || last.position.revision != revision,
         members: Some((ids(&target.voters), ids(&target.learners)).into()),
         frozen: state.alarms().frozen_by(),
@@ -156,15 +160,16 @@ fn read(
     Ok(())
 }
 
-/// A member that was cut off has the standby's revision, too, if no key has changed since. A lease
-/// that is kept in error has no keys, and ends by itself or with the next poll.
+/// Keeps polled users and leases that may be newer than the snapshot's. A partitioned member has
+/// the same revision as the standby if no key has changed since. A lease that is kept in error has
+/// no keys, and expires or is removed by the next poll.
 fn keep_polled(
     contents: &mut Contents,
     target: &Target,
     known: &Baseline,
 ) -> Result<(), InstallError> {
     let has_older_users = contents.auth.revision() < known.before.auth().revision();
-    // With a term, the log goes on from the snapshot, and needs exactly its state.
+    // With a term, raft replication continues from the snapshot, and needs exactly its state.
     if target.term > Term(0) {
         return match has_older_users {
             true => Err(InstallError::OlderUsers),
@@ -181,7 +186,7 @@ fn keep_polled(
             remaining: 0,
         });
         contents.leases.extend(polled);
-        // Stable, so that the snapshot's own record of a lease stays.
+        // A stable sort, so that the snapshot's own record of a lease is the one kept.
         contents.leases.sort_by_key(|lease| lease.id);
         contents.leases.dedup_by_key(|lease| lease.id);
     }
@@ -195,7 +200,8 @@ fn check(
     known: &Baseline,
 ) -> Result<(), InstallError> {
     let found = contents.raft.index;
-    // 3.5 and later note every entry; before, only those that changed keys or users.
+    // etcd 3.5 and later advance the consistent index with every entry; older versions only with
+    // entries that change keys or users.
     let is_noted = contents.raft.term.is_some();
     if found > target.index || (is_noted && found != target.index) {
         let said = target.index;
@@ -234,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_more_is_read_once_nobody_waits() {
+    fn reads_fail_once_the_receiver_is_dropped() {
         let mut written = tempfile::NamedTempFile::new().unwrap();
         written.write_all(&[7; 64]).unwrap();
         let (messages, receiver) = mpsc::channel(1);

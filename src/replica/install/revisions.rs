@@ -1,5 +1,5 @@
-//! Replays the primary's history that a snapshot still holds, one revision at a time, so that an
-//! aligned standby stays at the primary's revisions. Pure over a [`PageSource`].
+//! Replays the MVCC history in a snapshot one revision at a time, so that an aligned standby keeps
+//! the primary's revisions. Pure over a [`PageSource`].
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,19 @@ use crate::pipeline::resolve::{Change, DEFAULT_LEASE_TTL_MIN, KeyMeta, PrimarySt
 use crate::snapshot::bbolt::PageSource;
 use crate::snapshot::{self, Contents, Made};
 
-/// So many compacted revisions are written as one, in memory, and the history after them is still
-/// replayed. An old primary lacks a few such when it rejoins: the promotion compacted them.
+/// Up to this many compacted revisions are merged into one, in memory, and the history after them
+/// is still replayed. An old primary that rejoins is missing a few revisions that the promotion
+/// compacted.
 const GAP_MAX: i64 = 100;
 
-/// Whether the snapshot has all, or nearly all, that happened since `held`.
+/// Whether the snapshot contains all, or nearly all, revisions after `held`.
 pub(super) fn reach_back(contents: &Contents, held: Revision) -> bool {
     contents.compaction.revision().0 <= held.0 + GAP_MAX
 }
 
 /// Applies each revision after that of `last` to `before` and sends it, until `send` returns false.
-/// The snapshot's last revision stays in `last`: it goes together with the end of the installation.
+/// The snapshot's final revision is left in `last`, to be committed with the end of the
+/// installation.
 pub(super) fn replay<S: PageSource + ?Sized>(
     source: &S,
     contents: &Contents,
@@ -55,7 +57,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
 }
 
 /// The net effect of the revisions after `held` up to `compacted`. A compaction keeps one record of
-/// each key that exists then, so a key without one was deleted.
+/// each key that exists at that revision, so a key without a record was deleted.
 fn gap<S: PageSource + ?Sized>(
     source: &S,
     before: &PrimaryState,
@@ -86,8 +88,9 @@ fn change(made: Made, before: &PrimaryState) -> Change {
             change.delete(KeyRange::single(&key));
             continue;
         };
-        // This lease ended before the snapshot was taken, which has no TTL for it. If the standby
-        // is promoted before that revision, the key must not stay for ever.
+        // The lease was revoked before the snapshot was taken, so its TTL is unknown. Use the
+        // minimum, so that the key still expires if the standby is promoted before the revocation
+        // is replayed.
         if kept.lease != LeaseId(0) && before.lease(kept.lease).is_none() {
             change
                 .leases

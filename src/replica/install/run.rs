@@ -1,4 +1,5 @@
-//! Writes the updates of a snapshot as they are read. IO.
+//! Runs an installation: commits the updates from the reader thread as they arrive, and publishes
+//! the progress.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,16 +20,17 @@ use crate::replica::chain::Chain;
 use crate::replica::merging::Decision;
 use crate::replica::standby::{Auth, Leases, Standby};
 
-/// Updates that are read and not written yet.
+/// Updates that have been read but not written.
 #[derive(Default)]
 struct Pending {
     /// The snapshot's revision.
     revision: Revision,
-    /// Revisions of its history, for the next chain.
+    /// Revisions of the snapshot's history, collected for the next chain.
     chain: Chain,
-    /// Revisions that the standby is past already: they go with the next update.
+    /// Revisions that the standby's own revision has already passed. They are merged into the next
+    /// update.
     merged: Vec<Update>,
-    /// Cleared to have the rest of the history written as a difference.
+    /// Cleared to stop the replay, so that the remaining history is written as a diff.
     replays: Arc<AtomicBool>,
 }
 
@@ -39,14 +41,14 @@ impl Pending {
 }
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Brings the standby to a snapshot, by writing its differences from the ledger, or from the
-    /// standby's own keys if the ledger does not count.
+    /// Installs a snapshot by writing its differences from the ledger, or from the standby's keys
+    /// if the ledger is not valid.
     ///
     /// # Errors
-    /// [`InstallError`]; the standby is then between two states, as its checkpoint says.
+    /// [`InstallError`]. The standby may then be partly updated, which its checkpoint records.
     ///
     /// # Cancel safety
-    /// Not cancel safe: dropped half-way, the replica cannot be used any more.
+    /// Not cancel safe: the replica is unusable if the future is dropped.
     pub async fn install(&mut self, target: Target, rules: Rules) -> Result<(), InstallError> {
         self.shown.install.send_replace(Some(beginning(&target)));
         let settings = ResolverSettings {
@@ -59,7 +61,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             Phase::Installing { basis, .. } => basis,
         };
         let had_auth = self.state().auth().is_used();
-        // Its keys would all have other revisions.
+        // An empty standby cannot stay aligned: all its keys would get different revisions.
         if self.checkpoint.index == RaftIndex(0) {
             self.checkpoint.numbering = Numbering::Own;
         }
@@ -86,7 +88,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     self.replay_chain(&mut pending).await?;
                     self.show_install(|progress| progress.tally = tally);
                     self.set_state(state);
-                    // Before the ledger says so: it keeps no hash, so no later process could do it.
+                    // Auth must be applied before the final commit. The ledger stores no password
+                    // hashes, so a later instance could not apply them.
                     if had_auth || self.state().auth().is_used() {
                         self.reconcile().await?;
                     }
@@ -105,10 +108,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// The snapshot is read: it has so many keys at this revision.
+    /// Enters the writing stage, once the snapshot's revision and number of keys are known.
     fn begin_writing(&mut self, target: &Target, basis: Basis, revision: Revision, keys: usize) {
         self.checkpoint.expect_snapshot(target.index, revision);
-        // A primary that went back does other things in revisions that the standby has.
+        // A primary that was rolled back reuses revisions that the standby already has.
         if revision < self.checkpoint.revision {
             self.checkpoint.numbering = Numbering::Own;
         }
@@ -125,7 +128,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         });
     }
 
-    /// The standby's current state, from the ledger or from its own keys.
+    /// Builds the standby's current state from the ledger or from its keys.
     async fn known(
         &mut self,
         basis: Basis,
@@ -137,9 +140,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             true => Arc::clone(&scope),
             false => Arc::default(),
         };
-        // Of a standby that was a primary before, no entry is known but the first.
+        // A standby that used to be a primary has its checkpoint at the first entry, and has not
+        // followed this log.
         let is_followed = self.checkpoint.index > RaftIndex(1);
-        // A watch that has found no key may not have counted a second update yet.
+        // A watch that has found no key may not have counted its second update yet.
         let is_empty_watch = self.checkpoint.is_watched() && by_ledger.keys().len() == 0;
         Ok(match basis {
             Basis::Ledger | Basis::Revisions => Baseline {
@@ -147,8 +151,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 held: Some(self.checkpoint.revision),
                 is_followed: is_followed || is_empty_watch,
                 is_polled: is_followed && self.checkpoint.is_watched(),
-                // Where a difference was half written, history would go over later states. Where
-                // many revisions are owed, it would come in others than its own.
+                // Do not replay history over a half-written diff, where it would overwrite later
+                // states, or while much padding is owed, when it would get the wrong revisions.
                 replays: Arc::new(AtomicBool::new(
                     self.checkpoint.is_whole()
                         && matches!(
@@ -171,7 +175,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         })
     }
 
-    /// Writes an update, or keeps it for the next one.
+    /// Writes an update, or buffers it for the next write.
     async fn install_update(
         &mut self,
         update: Update,
@@ -195,7 +199,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Writes the revisions that were collected, and ends the replay if the rest takes too long.
+    /// Writes the collected revisions, and stops the replay if the rest would take too long.
     async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
         let (count, started) = (pending.chain.batches.len(), tokio::time::Instant::now());
         if count == 0 {

@@ -1,15 +1,16 @@
-//! The lock between the replicas of a stream: one writes, the others wait. IO.
+//! The lock that selects the active instance of a stream; the others wait as passive instances. The
+//! directory also contains the timing rules and the probe of other instances' peer ports.
 //!
-//! It is a lease in the standby with a fixed id and no keys: it cannot be granted twice, and ends
-//! by itself after its holder's death. It only keeps replicas out of each other's way: late writes
-//! are harmless by the guard of each transaction ([`StreamWriter`](super::StreamWriter)). So the
-//! first thing that a new holder writes is a checkpoint in its own name.
+//! The lock is a lease in the standby with a fixed id and no keys. etcd does not grant an id twice,
+//! and the lease expires if its holder dies. The lock only avoids contention: the guard on each
+//! transaction ([`StreamWriter`](super::StreamWriter)) is what makes late writes harmless. So a new
+//! holder's first write includes a checkpoint under its own writer id.
 //!
-//! A replica that sees that the holder has ended does not wait for the end of the lease:
+//! An instance that sees that the holder has exited does not wait for the lease to expire:
 //!
 //! ```text
-//! lease ends, or is released ------------------------+--> ours
-//! holder's peer port was open, and is closed now ---+
+//! the lease expires or is released ----------------------+--> acquire the lock
+//! the holder's peer port was open, and is now closed ----+
 //! ```
 
 mod others;
@@ -31,44 +32,45 @@ use state::{HeldLock, Line, Next, is_unattended};
 
 pub use state::{Lost, lease_of, thaw_of};
 
-/// Time between two looks at another's lock.
+/// Polling interval while another instance holds the lock.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Time between two attempts to renew ours.
+/// Interval between attempts to renew the lock.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub stream: String,
-    /// The same for every process of this replica.
+    /// Identifies the instance across restarts.
     pub replica: u64,
-    /// Its advertised peer URL.
+    /// The instance's advertised peer URL.
     pub url: String,
-    /// Whether its process has not had the lock yet.
+    /// True if this process has not held the lock before.
     pub is_first: bool,
-    /// How long it outlives its holder.
+    /// How long the lock outlives its holder.
     pub ttl: Duration,
     pub shortcut: Shortcut,
 }
 
-/// How a replica learns that the holder has ended before its lease expires.
+/// How an instance detects that the holder has exited before the lease expires.
 #[derive(Clone, Copy, Debug)]
 pub enum Shortcut {
     /// Only the holder listens on its peer port.
     PeerPorts,
-    /// An earlier process of this replica died with the lock, which cannot expire before then.
+    /// This instance died holding the lock, and has restarted. The lock cannot expire before this
+    /// time, so until then no other instance can hold it.
     OursUntil(Instant),
     None,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
-    /// An answer of the standby.
+    /// A response from the standby.
     Standby(String),
-    /// The end of the holder.
+    /// The current holder to release the lock, or to exit.
     Holder(String),
 }
 
-/// The lock while it is ours.
+/// An acquired lock.
 #[derive(Debug)]
 pub struct Lock<S> {
     standby: S,
@@ -78,10 +80,12 @@ pub struct Lock<S> {
 }
 
 impl<S: Standby + Leases> Lock<S> {
-    /// Waits until the lock is ours; none if told to stop. `show` receives the reason for waiting.
+    /// Waits until the lock is acquired. `None` if cancelled. `show` receives the reason for
+    /// waiting.
     ///
     /// # Errors
-    /// If the stream has ended, something else has taken it, or the standby refuses us.
+    /// If the stream was promoted, a command has taken it over, or the standby rejects the
+    /// requests.
     pub async fn take(
         mut standby: S,
         wanted: &Wanted,
@@ -100,8 +104,8 @@ impl<S: Standby + Leases> Lock<S> {
             };
             let wait = match tried {
                 Ok(Ok(held)) => {
-                    // No other replica wants it: a process that waits for the primary takes it
-                    // again and again.
+                    // Do not log an uncontended reacquisition: an instance that waits for the
+                    // primary acquires the lock repeatedly.
                     if is_news {
                         tracing::info!("the lock is ours");
                     }
@@ -141,7 +145,7 @@ impl<S: Standby + Leases> Lock<S> {
         &self.standby
     }
 
-    /// We, as checkpoints are to name us.
+    /// This instance, as recorded in checkpoints.
     #[must_use]
     pub fn holder(&self) -> &Holder {
         &self.holder
@@ -163,7 +167,8 @@ impl<S: Standby + Leases> Lock<S> {
     async fn renew(&mut self) -> Result<(), Lost> {
         loop {
             let sent = Instant::now();
-            // A process that was stopped for long does not even ask.
+            // After a long pause of the process the lease may be another instance's, so do not
+            // renew it.
             self.held.check(sent)?;
             let lease = [self.lease];
             let renewing = self.standby.renew(&lease);
@@ -184,10 +189,10 @@ impl<S: Standby + Leases> Lock<S> {
         }
     }
 
-    /// Takes the lock again that was lost, for a replica that is the only one.
+    /// Reacquires a lost lock. Only for a stream with a single instance.
     ///
     /// # Cancel safety
-    /// Cancel safe: a lease granted meanwhile expires by itself.
+    /// Cancel safe: a lease granted meanwhile expires.
     pub async fn regain(&mut self) {
         let ttl = self.held.ttl();
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
@@ -195,7 +200,7 @@ impl<S: Standby + Leases> Lock<S> {
             let sent = Instant::now();
             let taking = async {
                 let granted = self.standby.grant(&[(self.lease, seconds)]).await.pop();
-                // It may have outlived the standby's silence.
+                // The lease may have survived the standby's outage.
                 match granted {
                     Some(Err(Failure::Already(_))) => {
                         let ttls = self.standby.renew(&[self.lease]).await;
@@ -214,14 +219,14 @@ impl<S: Standby + Leases> Lock<S> {
         }
     }
 
-    /// Gives the lock away, unless it may be another's already.
+    /// Releases the lock, unless it may have expired and passed to another instance.
     pub async fn release(&mut self) {
         if self.held.check(Instant::now()).is_err() {
             return;
         }
         match self.standby.revoke(&[self.lease]).await {
             Ok(()) => {}
-            // As after every promotion, which removes the stream's user.
+            // Expected after a promotion, which deletes the stream's user.
             Err(Failure::Refused(why)) => tracing::debug!(why = &*why, "left the lock to expire"),
             Err(failure) => {
                 tracing::warn!(error = %failure, "cannot release the lock: it ends by itself");
@@ -231,8 +236,8 @@ impl<S: Standby + Leases> Lock<S> {
 }
 
 impl Lock<Etcd> {
-    /// One attempt to take a lost lock again where other replicas may exist. All use one lease id,
-    /// so a lease that still exists is renewed only if no other replica is renewing it.
+    /// Makes one attempt to reacquire a lost lock when other instances may exist. All instances use
+    /// the same lease id, so an existing lease is renewed only if no other instance is renewing it.
     pub async fn try_regain(&mut self) -> bool {
         let (ttl, sent, lease) = (self.held.ttl(), Instant::now(), self.lease);
         let seconds = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
@@ -266,7 +271,7 @@ impl Lock<Etcd> {
     }
 }
 
-/// The lock, or why it is not ours yet.
+/// Makes one attempt to acquire the lock. The inner error describes the current holder.
 async fn try_take<S: Standby + Leases>(
     standby: &mut S,
     wanted: &Wanted,
@@ -310,7 +315,7 @@ async fn try_take<S: Standby + Leases>(
     }
 }
 
-/// Where the replicas are reached that are not this one, as the last holder named them.
+/// The peer URLs of the other instances, as recorded by the last holder.
 fn urls(last: Option<&Holder>, ours: &str) -> Vec<String> {
     let urls = last
         .into_iter()

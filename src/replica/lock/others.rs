@@ -1,4 +1,5 @@
-//! The other replicas, as far as their peer ports tell: only the one with the lock has it open. IO.
+//! Probes the other instances' peer ports while waiting for the lock. Only the holder listens, so a
+//! port that closes shows that the holder has exited.
 
 use std::time::Duration;
 
@@ -10,25 +11,24 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::state::Seen;
 use crate::tls::Target;
 
-/// Longest time for a connection.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(200);
-/// Time between two looks at replicas that cannot be reached.
+/// Interval between probes while some instance is unreachable.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// Two replicas that see the end of a third one do not reach for its lock at the same moment.
+/// Keeps two instances that see a third one exit from taking its lock at the same moment.
 const JITTER_MS: u64 = 200;
 
 #[derive(Debug, Default)]
 pub(super) struct Others {
-    /// To the one that listens, and since when. The system closes it when that process ends,
-    /// however it does.
+    /// A connection to the listening instance, and when it was opened. The operating system closes
+    /// it however that process exits.
     open: Option<(TcpStream, Instant)>,
-    /// Some could not be reached: not to be tried before.
+    /// The earliest time for the next probe, after some instance was unreachable.
     retry_at: Option<Instant>,
     count: usize,
 }
 
 impl Others {
-    /// Looks at the replicas with these advertised URLs.
+    /// Probes the instances with these advertised peer URLs.
     pub(super) async fn look(&mut self, urls: &[String]) -> Seen {
         self.count = urls.len();
         if self.open.is_some() {
@@ -55,8 +55,8 @@ impl Others {
         seen
     }
 
-    /// Waits for so long, or until the one that listens closes the connection. It does so after
-    /// some seconds, too, or at once if it has too many.
+    /// Waits for `time`, or until the listening instance closes the connection. A live instance
+    /// also closes it after some seconds, or immediately if it has too many connections.
     pub(super) async fn wait(&mut self, time: Duration) {
         let Some((open, since)) = &mut self.open else {
             return sleep(time).await;
@@ -76,7 +76,7 @@ async fn connect(url: &str) -> Result<TcpStream, Seen> {
     let connecting = TcpStream::connect((target.host.as_str(), target.port));
     match timeout(CONNECT_TIME_MAX, connecting).await {
         Ok(Ok(open)) => Ok(open),
-        // The host is there, and refuses the connection.
+        // The host is up, and nothing listens on the port.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
             Err(Seen::Closed)
         }

@@ -1,4 +1,5 @@
-//! When a lock counts as held, and how a replica without it behaves. Pure.
+//! The lock's lease ids, and the rules for when the lock counts as held and when a waiting instance
+//! may take it. Pure.
 
 use std::time::{Duration, Instant};
 
@@ -7,32 +8,33 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::etcd::ids::LeaseId;
 use crate::ledger::checkpoint::{Checkpoint, Holder};
 
-/// The lease that is the lock of a stream.
+/// The id of the lease that serves as a stream's lock.
 #[must_use]
 pub fn lease_of(stream: &str) -> LeaseId {
-    // Every positive number is a good id.
+    // etcd accepts any positive id. 0 would make it choose one.
     LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
 }
 
-/// A lease that keeps the standby of a stream from being opened for clients, while its primary is
-/// let take writes again.
+/// The id of a lease that prevents the standby from being opened for clients while the primary is
+/// being unfrozen.
 #[must_use]
 pub fn thaw_of(stream: &str) -> LeaseId {
-    // No stream has such a name.
+    // Stream names contain no NUL, so this id does not collide with a stream's lock.
     lease_of(&format!("{stream}\0thaw"))
 }
 
-/// Whether a lock with so many whole seconds left has missed its renewal. A holder renews it after
-/// a third of its TTL, so it never has less than half left.
+/// Whether a lock with this many whole seconds left has missed a renewal. A holder renews after a
+/// third of the TTL, so at least half of it always remains.
 pub(super) fn is_unattended(seconds_left: i64, ttl: i64) -> bool {
     seconds_left < ttl / 2
 }
 
-/// A lock that is ours. Other replicas may have it one TTL after its last renewal; as all use one
-/// id, the standby would then renew theirs for us.
+/// The validity of an acquired lock. Another instance may acquire it one TTL after the last
+/// renewal. All instances use the same lease id, so a later renewal would succeed, but extend that
+/// instance's lock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeldLock {
-    /// When the last request was sent that granted or renewed it.
+    /// When the last successful grant or renewal was sent.
     renewed: Instant,
     ttl: Duration,
 }
@@ -46,7 +48,7 @@ pub enum Lost {
 }
 
 impl HeldLock {
-    /// By a request that was sent then.
+    /// `sent` is when the successful request was sent.
     pub(super) fn new(sent: Instant, ttl: Duration) -> Self {
         Self { renewed: sent, ttl }
     }
@@ -59,17 +61,17 @@ impl HeldLock {
         self.renewed + self.ttl / 3
     }
 
-    /// When to ask another member, if a request that was sent then is not answered.
+    /// The deadline for a request sent at `sent`, after which another member is tried.
     pub(super) fn answer_by(&self, sent: Instant) -> Instant {
         (sent + self.ttl / 3).min(self.ends_at())
     }
 
-    /// The lock is lost at this time, even if the standby later says otherwise.
+    /// The lock counts as lost from this time on, even if a later renewal succeeds.
     pub(super) fn ends_at(&self) -> Instant {
         self.renewed + self.ttl
     }
 
-    /// Whether it is still ours.
+    /// Fails if the lock may have expired.
     pub(super) fn check(&self, now: Instant) -> Result<(), Lost> {
         if now < self.ends_at() {
             Ok(())
@@ -78,7 +80,8 @@ impl HeldLock {
         }
     }
 
-    /// The lock after a renewal that was sent then and answered `now`, with the TTL if it exists.
+    /// Applies the result of a renewal that was sent at `sent` and completed at `now`. `ttl` is
+    /// `None` if the lease does not exist.
     pub(super) fn renewed(
         self,
         sent: Instant,
@@ -90,38 +93,38 @@ impl HeldLock {
     }
 }
 
-/// The result of probing the other replicas' peer ports: only the one with the lock listens.
+/// The result of probing the other instances' peer ports. Only the lock's holder listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Listening,
-    /// All of their hosts refuse the connection.
+    /// Every host refused the connection.
     Closed,
-    /// Not all of them can be reached.
+    /// At least one host is unreachable.
     Unknown,
 }
 
-/// A replica that waits for the lock.
+/// The state of an instance that is waiting for the lock.
 #[derive(Debug)]
 pub(super) struct Line {
     replica: u64,
-    /// Which process had written the checkpoint when we last looked.
+    /// The checkpoint's writer id at the last poll.
     writer: Option<u64>,
-    /// Whether another replica listened when we last looked.
+    /// Whether another instance was seen listening, and has not been seen to close its port since.
     has_listened: bool,
-    /// How many looks in a row found that no other one does.
+    /// The number of consecutive probes that found all ports closed.
     closed: u32,
 }
 
-/// So many looks tell that a lock from an earlier life of ours is abandoned, where there are other
-/// replicas: they are faster if they run.
+/// After a restart, this many probes with closed ports show that this instance's own earlier lock
+/// is abandoned. If other instances are running, they take it over sooner.
 const LOOKS_FOR_OURS: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Take,
-    /// Unless its holder has ended.
+    /// Wait, unless the holder has exited.
     Wait,
-    /// Something that is no replica has taken the stream.
+    /// A process without the lock (a replay, a resync or a promotion) has taken over the stream.
     GiveUp,
 }
 
@@ -144,8 +147,8 @@ impl Line {
         if is_free { Next::Take } else { Next::Wait }
     }
 
-    /// Whether the holder of a lock that is not free has ended. `last`: the last one that wrote,
-    /// which need not be the one that has the lock now.
+    /// Whether the holder of a taken lock has exited. `last` is the last holder that wrote the
+    /// checkpoint, which need not be the current one.
     pub(super) fn has_ended(&mut self, last: Option<&Holder>, seen: Seen) -> bool {
         self.closed = match seen {
             Seen::Closed => self.closed + 1,
@@ -154,7 +157,7 @@ impl Line {
         if seen == Seen::Listening {
             self.has_listened = true;
         }
-        // It listened, and does not any more.
+        // The holder was listening, and has stopped.
         if seen == Seen::Closed && std::mem::take(&mut self.has_listened) {
             return true;
         }
@@ -186,7 +189,7 @@ mod tests {
         assert!(held.renew_at() < at(2));
         assert_eq!(held.check(at(4)), Ok(()));
         assert_eq!(held.check(at(5)), Err(Lost::Late(TTL)));
-        // An answer counts from when it was asked for.
+        // A renewal counts from the time at which it was sent.
         let held = held.renewed(at(2), at(4), Some(TTL)).unwrap();
         assert_eq!(held.ends_at(), at(7));
         assert_eq!(held.renewed(at(3), at(4), None).unwrap_err(), Lost::Ended);
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_waits_takes_over_or_gives_up() {
+    fn waiter_waits_takes_over_or_gives_up() {
         let (us, other) = (1, 2);
         let (old, theirs) = (written(10, None), written(11, Some(other)));
         let replay = written(13, None);
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_has_ended_if_nobody_listens_any_more() {
+    fn holder_counts_as_exited_once_its_peer_port_closes() {
         use Seen::{Closed, Listening, Unknown};
         let holder = |replica, others: &[&str]| {
             let others = others.iter().map(|url| (*url).to_owned()).collect();

@@ -1,4 +1,5 @@
-//! Leases and their keys in a standby that is about to be opened. IO.
+//! The lease steps of a promotion: grants the primary's leases, attaches their keys, and renews
+//! them before the standby is opened for clients.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +24,12 @@ impl<S: Standby> Promoting<S> {
         &self.kept
     }
 
-    /// Goes on with leases that were granted before.
+    /// Takes over leases that were granted before the promotion.
     pub fn keep(&mut self, kept: Kept) {
         self.kept = kept;
     }
 
-    /// The standby's names of keys that have a lease on the primary.
+    /// The keys that have a lease on the primary, under their standby names.
     fn keys_of_leases(&self) -> Vec<(Bytes, LeaseId)> {
         let mut keys: Vec<(Bytes, LeaseId)> = Vec::new();
         for (id, lease) in self.state.leases() {
@@ -36,12 +37,12 @@ impl<S: Standby> Promoting<S> {
             let names = names.filter_map(|key| self.scope.to_standby(&key));
             keys.extend(names.map(|key| (key, id)));
         }
-        // etcd finds neighbours in its index faster.
+        // etcd finds adjacent keys in its index faster.
         keys.sort_unstable();
         keys
     }
 
-    /// Gives keys these leases, with the values that they have; how many are not there.
+    /// Sets the leases of keys, keeping their values. Returns the number of missing keys.
     pub(super) async fn put_leases(
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
@@ -54,7 +55,7 @@ impl<S: Standby> Promoting<S> {
         Ok(attaching.missing.len())
     }
 
-    /// Takes the keys off their leases; how many ran out with them.
+    /// Detaches the keys from their leases. Returns the number of keys that have already expired.
     pub(super) async fn detach_keys(&mut self) -> Result<usize, WriteError> {
         let keys = self.keys_of_leases().into_iter();
         let without = keys.map(|(key, _)| (key, LeaseId(0))).collect();
@@ -63,8 +64,9 @@ impl<S: Standby> Promoting<S> {
 }
 
 impl<S: Standby + Leases> Promoting<S> {
-    /// Makes every shared key of the primary exist, and no other stream's: the copies end with the
-    /// promotion, so nothing would put it back. Keys that clients wrote here stay theirs.
+    /// Ensures that each of the primary's shared keys exists and is not owned by another stream.
+    /// The promotion deletes the private copies, so nothing could restore a key later. Keys that
+    /// clients wrote in the standby are left unchanged.
     async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
         let mut wait = Wait::new(DONE_WITHIN);
         loop {
@@ -83,12 +85,11 @@ impl<S: Standby + Leases> Promoting<S> {
         }
     }
 
-    /// Grants every lease of the primary under its own id with its own TTL, unless it is there.
+    /// Grants each of the primary's leases with its original id and TTL, unless it already exists.
     pub async fn grant_leases(&mut self) -> Result<usize, WriteError> {
         let wanted = self.state.leases();
         let wanted: BTreeMap<LeaseId, i64> = wanted.map(|(id, lease)| (id, lease.ttl())).collect();
-        // Grants are not fenced, so first make sure that no other process has taken over the
-        // promotion.
+        // Grants have no guard, so first verify that no other process has taken over the promotion.
         self.writer.check().await?;
         let (kept, is_first) = (self.kept.clone(), self.record.step < PromotionStep::Granted);
         self.persist(async |this| {
@@ -105,8 +106,9 @@ impl<S: Standby + Leases> Promoting<S> {
         Ok(wanted.len())
     }
 
-    /// Ends leases without keys that the primary does not have: clients ended them there after they
-    /// were granted here. One with keys is another's, and would take those with it.
+    /// Revokes leases that have no keys and do not exist on the primary: they ended there after
+    /// they were granted in the standby. A lease with keys belongs to another client, and revoking
+    /// it would delete them.
     async fn end_others(
         &mut self,
         others: impl IntoIterator<Item = LeaseId>,
@@ -125,8 +127,7 @@ impl<S: Standby + Leases> Promoting<S> {
         self.standby().revoke(&idle).await
     }
 
-    /// Attaches keys to their leases, with the values that they have. A lease that has run out is
-    /// granted again.
+    /// Attaches keys to their leases, keeping their values. An expired lease is granted again.
     pub async fn attach_keys(&mut self) -> Result<Attached, WriteError> {
         Box::pin(self.reclaim_keys()).await?;
         let keys = self.keys_of_leases();
@@ -153,8 +154,8 @@ impl<S: Standby + Leases> Promoting<S> {
         })
     }
 
-    /// Renews the leases of which a third of the time has passed, so that each client finds its
-    /// own with enough left; how many are gone.
+    /// Renews the leases with a third of their TTL elapsed, so that clients have enough time to
+    /// resume their keepalives. Returns the number of expired leases.
     pub async fn renew_leases(&mut self) -> Result<usize, WriteError> {
         let kept = self.kept.clone();
         self.persist(async |this| kept.renew(this.standby()).await)

@@ -1,11 +1,13 @@
-//! Keeps merged revisions from misleading the clients that come to an aligned standby. IO.
+//! The steps of a promotion that keep merged revisions from misleading the clients of an aligned
+//! standby.
 //!
-//! The standby is compacted past them, so reads and watches there end with "compacted".
+//! The standby is compacted past the merged revisions, so that reads and watches at them fail with
+//! "compacted".
 //!
-//! A key that was written in revision 11 of the primary may have been written in revision 12 here.
-//! A client that goes on from a later revision would never learn that, and its compare-and-swap
-//! would fail for ever. So each such key is written once more, with the value that it has, in a
-//! revision of its own: Kubernetes takes one revision for one object.
+//! A key that the primary wrote at revision 11 may have mod revision 12 in the standby. A client
+//! that resumes from a later revision would never learn that, and its compare-and-swap would fail
+//! forever. So each such key is rewritten with its current value. Each gets its own revision,
+//! because Kubernetes expects one object per revision.
 
 use bytes::Bytes;
 
@@ -16,18 +18,20 @@ use crate::replica::leased::Attaching;
 use crate::replica::moved::Moved;
 use crate::replica::standby::Standby;
 
-/// Keys that get a revision each, in about a second. More are written together, and compacted away
-/// with the merged revisions: then every watch is told.
+/// Up to this many keys get one revision each, which takes about a second. More keys are written
+/// together and compacted with the merged revisions, which cancels every watch.
 const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
-    /// Brings an aligned standby to the primary's revision, and writes every key anew that was
-    /// written in another revision there; how many. Those with a lease are written anyway.
-    /// Clients may have `seen` a later revision than the standby holds: then no watch goes on.
+    /// Pads an aligned standby to the primary's revision, and rewrites each key whose mod revision
+    /// differs from the primary's. Returns their number. Leased keys are skipped, because attaching
+    /// rewrites them. If clients may have `seen` a revision that was not replicated, no watch can
+    /// resume.
     pub async fn touch_merged(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
         let watches_go_on = seen == last.0;
-        // A key must not get the mod revision that a client knows with a lost value.
+        // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
+        // value.
         let to = if seen - last.0 <= RAISED_MAX {
             seen
         } else {
@@ -55,7 +59,7 @@ impl<S: Standby> Promoting<S> {
         Ok(count)
     }
 
-    /// `at`: the standby's revision before.
+    /// Rewrites keys in as few transactions as possible. `at` is the standby's revision beforehand.
     async fn touch_together(
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
@@ -71,8 +75,8 @@ impl<S: Standby> Promoting<S> {
         Ok(())
     }
 
-    /// Compacts the standby past its merged revisions, unless raising its revision has done that;
-    /// the first revision that is left.
+    /// Compacts the standby past its merged revisions, unless `raise_revision` has done so. Returns
+    /// the compact revision.
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
         let merged = self.record.checkpoint.merged();
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {

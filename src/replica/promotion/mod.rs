@@ -1,12 +1,14 @@
-//! Makes a standby the cluster that clients write to. IO.
+//! Promotes a standby, so that clients can write to it. The `promote` and `switch` commands call
+//! these steps. The directory also contains the checks before a switchover, lease handling, the
+//! treatment of merged revisions and stray writes, and rejoining the old primary.
 //!
 //! ```text
 //! Replica --fence--> Promoting: grant leases --> attach keys --> open
 //! ```
 //!
 //! The first transaction marks the checkpoint as promoted, which fails the guard of every write
-//! that another process still has under way. Every further step is noted there, so an interrupted
-//! promotion goes on where it was.
+//! that another process still has in flight. Each later step is recorded there too, so an
+//! interrupted promotion can be resumed.
 
 mod leases;
 mod merged;
@@ -41,7 +43,7 @@ use crate::pipeline::scope::Scope;
 use crate::replica::WriteError;
 use crate::text::Message;
 
-/// A standby that no stream writes any more, and that is not open for clients yet.
+/// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
 pub struct Promoting<S> {
     writer: StreamWriter<S>,
@@ -54,37 +56,37 @@ pub struct Promoting<S> {
     kept: Kept,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
-    /// Stray writes up to here are repaired or reported.
+    /// Stray writes up to this point have been repaired or reported.
     verified: Option<super::Watermark>,
-    /// Why a write waits, if one does.
+    /// The error that currently blocks a write, if any.
     trouble: watch::Receiver<Option<Message>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Attached {
     pub leases: usize,
-    /// Keys that have their lease.
+    /// Keys that were attached to their lease.
     pub keys: usize,
-    /// Keys that the ledger knows with a lease, and the standby does not have.
+    /// Leased keys that are in the ledger but missing from the standby.
     pub missing: usize,
 }
 
-/// How long a promotion waits for one write: a new leader is there by then.
+/// Timeout for one write. Long enough for a leader election.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
-/// The same for a request that the standby answers but does not carry out.
+/// How long to retry a request that the standby responds to but does not apply.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
-/// More revisions than this are not made one by one: some 4,000 a second are.
+/// The most revisions that a promotion pads. Padding writes about 4,000 per second.
 pub const RAISED_MAX: i64 = 200_000;
 
-/// The user that a promoted standby has in place of the stream's.
+/// The name of the user that replaces the stream's user in a promoted standby.
 #[must_use]
 pub fn promoted_user(ours: &str) -> String {
     format!("{ours}-promoted")
 }
 
 impl<S: Standby> Replica<S> {
-    /// Ends the stream: from now on no process of it can write, not even with a request already in
-    /// flight.
+    /// Ends the stream. Afterwards no instance can write it, not even with a request that is
+    /// already in flight.
     pub async fn fence(self) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
             checkpoint: self.checkpoint,
@@ -116,7 +118,7 @@ impl<S: Standby> Replica<S> {
 }
 
 impl<S: Standby> Promoting<S> {
-    /// Goes on with a promotion that was interrupted, in our own name.
+    /// Resumes an interrupted promotion under a new writer id.
     pub async fn resume(
         mut standby: S,
         stream: &str,
@@ -145,7 +147,7 @@ impl<S: Standby> Promoting<S> {
             trouble: receiver,
         };
         let step = promoting.record.step;
-        // A finished one stays in the format that its release can read.
+        // Do not rewrite a finished promotion, so that the release that wrote it can still read it.
         if step != PromotionStep::Open {
             promoting.note(step, Vec::new()).await?;
         }
@@ -163,7 +165,7 @@ impl<S: Standby> Promoting<S> {
         &self.state
     }
 
-    /// Users whose password the standby does not have.
+    /// Users whose passwords could not be replicated.
     #[must_use]
     pub fn not_carried(&self) -> &BTreeSet<String> {
         &self.not_carried
@@ -173,8 +175,8 @@ impl<S: Standby> Promoting<S> {
         self.writer.standby()
     }
 
-    /// Notes that the primary is still frozen, if it is by this member. The checkpoint only knows
-    /// how it was, and once clients are here, how it was when they came.
+    /// Keeps the record's frozen mark only if the primary is still frozen by member `by`. The
+    /// checkpoint only knows the past state. Once the standby is open, the mark is final.
     pub fn confirm_frozen(&mut self, by: Option<MemberId>) {
         if !self.record.is_open() {
             let frozen = self.record.checkpoint.frozen;
@@ -182,7 +184,7 @@ impl<S: Standby> Promoting<S> {
         }
     }
 
-    /// Writes the record, with other writes. Waits as long as waiting can help.
+    /// Commits `writes` with the promotion record at `step`. Retries for up to `WRITTEN_WITHIN`.
     async fn note(&mut self, step: PromotionStep, writes: Vec<Write>) -> Result<(), WriteError> {
         self.record.step = step;
         self.record.checkpoint.batch += 1;
@@ -196,7 +198,7 @@ impl<S: Standby> Promoting<S> {
         Ok(())
     }
 
-    /// The standby has not taken a write for too long.
+    /// The error for a write that timed out.
     fn gives_up(&self) -> WriteError {
         let why = self.trouble.borrow().clone();
         let why = why.unwrap_or_else(|| "it does not answer".into());
@@ -204,7 +206,8 @@ impl<S: Standby> Promoting<S> {
         WriteError::Refused(Failure::Unknown(message))
     }
 
-    /// Tries something until it succeeds, for as long as the standby answers and that can help.
+    /// Retries `attempt` for up to `DONE_WITHIN`. Stops early if the standby refuses permanently or
+    /// is unresponsive, or if another process has written the record.
     async fn persist<T>(
         &mut self,
         mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
@@ -227,9 +230,9 @@ impl<S: Standby> Promoting<S> {
         }
     }
 
-    /// Raises the standby's revision beyond `seen` and compacts there, so that watches that go on
-    /// from a revision of the primary are told instead of hanging. None if that would take too
-    /// long.
+    /// Raises the standby's revision above `seen` and compacts there, so that watches that resume
+    /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
+    /// too long.
     pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
         self.persist(async |this| this.try_raise_revision(seen).await)
             .await
@@ -238,7 +241,8 @@ impl<S: Standby> Promoting<S> {
     async fn try_raise_revision(&mut self, seen: i64) -> Result<Option<i64>, Failure> {
         let padding = reserved::padding_key(&self.stream);
         let standby = self.writer.standby();
-        // A watch that begins right at the compacted revision is not told.
+        // etcd does not cancel a watch that starts exactly at the compact revision, and a watch
+        // resumes at `seen + 1`.
         let merged = self.record.checkpoint.merged();
         let to = (seen + 2).max(merged.map_or(0, |merged| merged.hidden_by().0));
         if to - standby.about().await?.revision > RAISED_MAX {
@@ -251,7 +255,7 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// Lets `run` freeze the old primary whenever it accepts writes, as after a switchover. Also
-    /// possible when the standby is open, unless the old primary was released since: false then.
+    /// works once the standby is open, but returns false if the guard has been lifted since.
     pub async fn fence_primary(&mut self) -> Result<bool, WriteError> {
         self.fences_primary = true;
         if !self.record.is_open() {
@@ -281,14 +285,14 @@ impl<S: Standby> Promoting<S> {
         Write::put(reserved::guard_key(&self.stream), policy)
     }
 
-    /// Opens the standby for clients, and tells load balancers in the same transaction.
+    /// Opens the standby for clients, and signals load balancers in the same transaction.
     pub async fn open(&mut self) -> Result<(), WriteError> {
         let now = Bytes::from(unix_now().to_string());
         let mut writes = vec![
             Write::put(reserved::open_key(&self.stream), now),
             self.guard(),
         ];
-        // Shared keys belong to the clients from now on.
+        // Shared keys now belong to the clients, so the private copies are deleted.
         if self.scope.is_shared() {
             writes.push(Write::Delete(reserved::copies(&self.stream)));
         }
@@ -297,9 +301,9 @@ impl<S: Standby> Promoting<S> {
 }
 
 impl<S: Standby + Auth> Promoting<S> {
-    /// Goes on as a user of our own and removes the stream's, whose late requests would be applied
-    /// otherwise. Nothing to do without auth, for root, which cannot be removed, or for a user
-    /// without role root, which can change no users.
+    /// Switches to a new user and deletes the stream's user, whose delayed unguarded requests could
+    /// otherwise still be applied. Does nothing if auth is disabled, for root, which cannot be
+    /// deleted, or for a user without the root role, which cannot manage users.
     pub async fn change_user(&mut self, ours: &str) -> Result<Option<String>, WriteError> {
         self.persist(async |this| this.try_change_user(ours).await)
             .await
@@ -316,8 +320,8 @@ impl<S: Standby + Auth> Promoting<S> {
         Ok(Some(name))
     }
 
-    /// Enables auth if the primary had it enabled; true if that is not possible, since no client
-    /// could log in as root, or the users were not copied.
+    /// Enables auth if it was enabled on the primary. Returns true if auth had to stay disabled,
+    /// because no client could log in as root, or the users were not replicated.
     pub async fn close_to_strangers(&mut self) -> Result<bool, WriteError> {
         if !self.state.auth().is_enabled() {
             return Ok(false);
@@ -334,13 +338,13 @@ impl<S: Standby + Auth> Promoting<S> {
         .await
     }
 
-    /// Puts the checkpoint back, so that the stream can go on from it. `ours` is the stream's user,
-    /// if it has a password. True if only a snapshot of the primary can restore the keys whose
-    /// leases expired.
+    /// Aborts the promotion and restores the checkpoint, so that replication can resume. `ours` is
+    /// the stream's user, if it has a password. Returns true if a snapshot of the primary is needed
+    /// to restore keys whose leases expired.
     ///
     /// # Errors
-    /// If another process goes on with the promotion, or the standby refuses. The promotion can be
-    /// abandoned again then, or finished.
+    /// If another process has resumed the promotion, or the standby rejects a request. The
+    /// promotion can then be aborted again, or finished.
     pub async fn abandon(mut self, ours: Option<&str>) -> Result<bool, Fatal> {
         let mut checkpoint = self.record.checkpoint.clone();
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
@@ -349,7 +353,7 @@ impl<S: Standby + Auth> Promoting<S> {
         if let Some(ours) = ours.filter(|_| !self.scope.is_shared()) {
             take_user_back(self.writer.standby(), ours).await?;
         }
-        // A raised revision may have been compacted before the record said so.
+        // The revision may have been raised and compacted before the record was updated.
         let at = self.writer.written_at().unwrap_or_default();
         if at > checkpoint.revision.0 + AHEAD_MAX {
             checkpoint.note_merged(checkpoint.revision, at);
@@ -361,10 +365,10 @@ impl<S: Standby + Auth> Promoting<S> {
     }
 }
 
-/// Goes on as the stream's user, and removes the one that took its place.
+/// Switches back to the stream's user, and deletes the user that replaced it.
 ///
 /// # Errors
-/// As the standby has it; it can be done again.
+/// The standby's error. Safe to repeat.
 pub async fn take_user_back<S: Auth>(standby: &mut S, ours: &str) -> Result<(), Failure> {
     if !is_replaceable(standby, ours).await? {
         return Ok(());
@@ -372,19 +376,19 @@ pub async fn take_user_back<S: Auth>(standby: &mut S, ours: &str) -> Result<(), 
     replace_user(standby, &promoted_user(ours), ours).await
 }
 
-/// Whether a promotion puts another user in the place of the stream's.
+/// Whether a promotion replaces the stream's user.
 pub async fn is_replaceable<S: Auth>(standby: &mut S, ours: &str) -> Result<bool, Failure> {
     if ours == ROOT || !standby.is_auth_enabled().await? {
         return Ok(false);
     }
-    // Only role root may list users.
+    // Only the root role may list users.
     match standby.users().await {
         Err(failure) if failure.is_denied() => Ok(false),
         listed => listed.map(|_| true),
     }
 }
 
-/// Makes another root of ours, goes on as that one and removes the old one.
+/// Creates user `new` with the root role, logs in as that user, and deletes user `old`.
 async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<(), Failure> {
     let add = AuthCall::AddUser {
         name: new.to_owned(),
@@ -394,7 +398,8 @@ async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<
         user: new.to_owned(),
         role: "root".to_owned(),
     };
-    // It may have come from a primary that was a standby before, with the password of that time.
+    // The user may already exist with an old password, replicated from a primary that was itself
+    // promoted.
     let password = AuthCall::SetPassword {
         name: new.to_owned(),
         password: NewPassword::Ours,

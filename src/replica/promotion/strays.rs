@@ -1,4 +1,5 @@
-//! Stray writes in a standby that is fenced and not open yet. IO.
+//! Repairs or reports stray writes during a promotion, after the stream is fenced and before the
+//! standby is opened.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,23 +18,23 @@ use crate::replica::standby::{Failure, Standby};
 use crate::replica::stray::{History, KEYS_PER_REPAIR, Reading, StrayView, Strays};
 use crate::replica::{Watermark, WriteError};
 
-/// What a promotion did about stray writes.
+/// The outcome of a promotion's repair of stray writes.
 #[derive(Debug, Default)]
 pub struct StrayReport {
-    /// Keys that other clients wrote, and that now have the primary's state.
+    /// Keys that other clients wrote, and that now match the primary again.
     pub repaired: BTreeSet<Bytes>,
     /// Keys that may still differ from the primary's.
     pub left: BTreeSet<Bytes>,
-    /// Why the writes were not saved, and so not repaired.
+    /// Why the writes could not be saved, which prevented their repair.
     pub save_error: Option<String>,
 }
 
 impl<S: Standby> Promoting<S> {
-    /// Saves stray writes to `file` and repairs them. `since`: a watermark that the caller has
-    /// verified itself. Costs one read if no other client has made a revision.
+    /// Saves stray writes to `file` and repairs them. `since` is a watermark that the caller has
+    /// already verified. Costs one read if no other client has created a revision.
     ///
     /// Keys can be compared with the ledger only before they are attached to leases, and only if no
-    /// snapshot is half installed. Otherwise they are left to [`Self::late_strays`].
+    /// snapshot is partly installed. Otherwise they are left to [`Self::late_strays`].
     pub async fn repair_strays(
         &mut self,
         since: Option<Watermark>,
@@ -71,7 +72,8 @@ impl<S: Standby> Promoting<S> {
             }
         }
         report.save_error = view.borrow().save_error.clone();
-        // For a later run, if this one is interrupted after it has compacted the history.
+        // Store the watermark for a retry, in case this promotion is interrupted after compacting
+        // the history.
         if report.left.is_empty() && !reading.now.is_clean_since(reading.verified()) {
             let verified = vec![reading.now.to_write(&self.stream)];
             self.note(self.record.step, verified).await?;
@@ -80,7 +82,8 @@ impl<S: Standby> Promoting<S> {
         Ok(report)
     }
 
-    /// The keys to verify. Their writes are in `strays` as far as the history has them.
+    /// Returns the keys to verify, and adds their writes to `strays` as far as the history has
+    /// them.
     async fn find_strays(
         &mut self,
         strays: &mut Strays,
@@ -111,7 +114,8 @@ impl<S: Standby> Promoting<S> {
     async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
         let mut parts = vec![writes];
         while let Some(mut part) = parts.pop() {
-            // Clients of an aligned standby must see neither the stray writes nor their repair.
+            // Mark the revisions as merged: clients of an aligned standby must see neither the
+            // stray writes nor their repair.
             let next = self.writer.written_at().unwrap_or_default() + 1;
             let checkpoint = &mut self.record.checkpoint;
             checkpoint.note_merged(checkpoint.revision, next);
@@ -128,7 +132,7 @@ impl<S: Standby> Promoting<S> {
         Ok(())
     }
 
-    /// None for a shared scope.
+    /// Reads the current watermark. `None` for a shared scope.
     pub async fn stray_reading(&mut self) -> Result<Option<Reading>, WriteError> {
         self.persist(async |this| {
             let standby = this.writer.standby().client();
@@ -140,8 +144,8 @@ impl<S: Standby> Promoting<S> {
         .await
     }
 
-    /// The keys that other clients wrote after [`Self::repair_strays`] and up to a reading. None if
-    /// they made revisions and the keys are unknown.
+    /// The keys that other clients wrote between [`Self::repair_strays`] and `until`. `None` if
+    /// other clients created revisions and the keys are unknown.
     pub async fn late_strays(
         &mut self,
         until: &Reading,
@@ -151,7 +155,7 @@ impl<S: Standby> Promoting<S> {
         let Some(history) = History::of(self.writer.standby().client(), &self.stream, scope) else {
             return Ok(Some(keys));
         };
-        // A key may expire with its lease during a promotion, which reports that by itself.
+        // A key may expire with its lease during a promotion, which is reported separately.
         let is_leased = |key: &Bytes| {
             let meta = scope.to_primary(key).and_then(|key| state.key(&key));
             meta.is_some_and(|meta| meta.lease != LeaseId(0))
@@ -163,7 +167,7 @@ impl<S: Standby> Promoting<S> {
             .retain(|it| it.value.is_some() || !is_leased(&it.key));
         keys.extend(found.writes.into_iter().map(|write| write.key));
         if found.is_partial {
-            // Beside a part of the keys other writers are normal, and not worth reading all keys.
+            // With a partial scope, other writers are normal, and do not justify reading all keys.
             if *scope.prefixes() != Prefixes::default() || !self.record.checkpoint.is_whole() {
                 return Ok(Some(keys).filter(|keys| !keys.is_empty()));
             }

@@ -1,4 +1,4 @@
-//! The seam for users and roles of the standby.
+//! The trait for the standby's users and roles, and functions that read its whole auth store.
 
 use std::future::Future;
 
@@ -6,20 +6,20 @@ use super::Failure;
 use crate::pipeline::plan::auth::{AuthCall, Store};
 use crate::pipeline::resolve::Permission;
 
-/// The part of etcd's client API that is about users, roles and permissions. Each call is one
-/// attempt with a deadline; the caller handles failures.
+/// etcd's Auth API. Each call is one attempt with a deadline; the caller handles failures.
 pub trait Auth: Send {
     fn is_auth_enabled(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
-    /// Whether the hash of a password can be set: whether all members run 3.5 or later.
+    /// Whether password hashes can be set, which requires all members to run etcd 3.5 or later.
     fn takes_hashes(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
-    /// Whether root was added with a password, which no later call changes. Needs auth enabled.
+    /// Whether root was created with a password. etcd's `no_password` option cannot be changed
+    /// later. Requires auth to be enabled.
     fn root_takes_password(&mut self) -> impl Future<Output = Result<bool, Failure>> + Send;
 
     fn users(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
-    /// The roles of each of these users, none for one that is not there.
+    /// The roles of each user, or `None` for a user that does not exist.
     fn roles_of(
         &mut self,
         users: &[String],
@@ -27,29 +27,28 @@ pub trait Auth: Send {
 
     fn roles(&mut self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
-    /// The permissions of each of these roles in the order in which they are stored, none for one
-    /// that is not there.
+    /// The permissions of each role in stored order, or `None` for a role that does not exist.
     fn permissions_of(
         &mut self,
         roles: &[String],
     ) -> impl Future<Output = Result<Vec<Option<Vec<Permission>>>, Failure>> + Send;
 
-    /// Tries changes that do not depend on each other, each once and several at a time. A change
-    /// that is already in effect succeeds. [`Failure::NotApplied`] if the change assumes another
-    /// state of the store, which must then be read again.
+    /// Sends independent changes concurrently, each once. A change that is already in effect
+    /// succeeds. [`Failure::NotApplied`] means that the change assumed a different state of the
+    /// auth store, which must then be read again.
     fn change_auth(
         &mut self,
         calls: &[AuthCall],
     ) -> impl Future<Output = Vec<Result<(), Failure>>> + Send;
 
-    /// From now on we are this user, with the password that we have.
+    /// Authenticates as this user from now on, with the configured password.
     fn log_in_as_user(&mut self, name: &str);
 
-    /// An attempt failed in a way that another endpoint may not.
+    /// Switches to another endpoint after a failure that may be specific to this one.
     fn leave_endpoint(&mut self);
 }
 
-/// Reads everything.
+/// Reads users, roles, whether auth is enabled, and whether hashes are supported.
 pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     Ok(Store {
         enabled: standby.is_auth_enabled().await?,
@@ -58,7 +57,7 @@ pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     })
 }
 
-/// Reads users and roles by requests that every release of etcd knows.
+/// Reads users and roles, using only requests that every etcd version supports.
 pub async fn read_users<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     let mut store = Store::default();
     let users = standby.users().await?;

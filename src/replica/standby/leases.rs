@@ -1,4 +1,4 @@
-//! The seam for leases and alarms, which the lock and a promotion touch.
+//! The trait for the standby's leases and alarms, used by the lock, signals and promotion.
 
 use std::future::Future;
 
@@ -7,25 +7,25 @@ use etcd_client::AlarmType;
 use super::{Failure, Granted};
 use crate::etcd::ids::{LeaseId, MemberId};
 
-/// The part of etcd's client API that is about leases and alarms. Each call is one attempt.
+/// etcd's Lease API and its list of alarms. Each call is one attempt.
 pub trait Leases: Send {
-    /// Grants leases with these TTLs in seconds, many at a time. [`Failure::Already`] for one that
+    /// Grants leases concurrently, with TTLs in seconds. [`Failure::Already`] for a lease that
     /// exists.
     fn grant(
         &mut self,
         leases: &[(LeaseId, i64)],
     ) -> impl Future<Output = Vec<Result<(), Failure>>> + Send;
 
-    /// All leases that exist.
+    /// Lists all leases.
     fn granted(&mut self) -> impl Future<Output = Result<Vec<LeaseId>, Failure>> + Send;
 
-    /// Looks at leases, many at a time; None for one that does not exist.
+    /// Queries leases concurrently. `None` for a lease that does not exist.
     fn look(
         &mut self,
         leases: &[LeaseId],
     ) -> impl Future<Output = Result<Vec<Option<Granted>>, Failure>> + Send;
 
-    /// Whether a lease exists.
+    /// Whether the lease exists.
     fn is_granted(&mut self, lease: LeaseId) -> impl Future<Output = Result<bool, Failure>> + Send {
         async move {
             let looked = self.look(&[lease]).await?;
@@ -33,16 +33,16 @@ pub trait Leases: Send {
         }
     }
 
-    /// Renews leases; the TTL of each, None for one that does not exist.
+    /// Renews leases and returns their TTLs. `None` for a lease that does not exist.
     fn renew(
         &mut self,
         leases: &[LeaseId],
     ) -> impl Future<Output = Result<Vec<Option<i64>>, Failure>> + Send;
 
-    /// Ends leases and deletes their keys.
+    /// Revokes leases, which deletes their keys.
     fn revoke(&mut self, leases: &[LeaseId]) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// The raised alarms: member, and type of the alarm.
+    /// The active alarms, by member and type.
     fn alarms(
         &mut self,
     ) -> impl Future<Output = Result<Vec<(MemberId, AlarmType)>, Failure>> + Send;

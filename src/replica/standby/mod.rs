@@ -1,7 +1,10 @@
-//! The client API of the standby: one attempt with a deadline for each call.
+//! The operations that the replica and the commands perform on the standby. Each call is one
+//! attempt with a deadline.
 //!
-//! [`Standby`] is the seam, [`Auth`] another one for users and roles: [`Etcd`] is the real one,
-//! tests have fakes that can lose any answer.
+//! [`Standby`] is the trait for keys and [`Auth`] the trait for users and roles. [`Etcd`]
+//! implements them for a real cluster; tests use fakes that can lose any response. The directory
+//! also contains the trait for leases, request encoding, reads of pages and of the checkpoint,
+//! ordered writes through the peer port, and support for keys that are shared with other writers.
 
 mod auth;
 mod etcd;
@@ -28,22 +31,24 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::{Nested, Write};
 use crate::pipeline::scope::Scope;
 
-/// One transaction: if the guard holds, the record and all writes, else nothing.
+/// A guarded transaction: writes the checkpoint and all `writes` if the guard holds, and nothing
+/// otherwise.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
     pub guard: Guard,
-    /// The key of the record, which the guard looks at.
+    /// The key of the stream's record, which the guard compares.
     pub checkpoint_key: Bytes,
     /// The record's new value.
     pub checkpoint: Bytes,
-    /// The writes, arranged for the standby's limit with one place left for the checkpoint.
+    /// The writes, nested to fit the standby's `--max-txn-ops` with room for the checkpoint.
     pub writes: Vec<Nested<Write>>,
-    /// Transactions that follow it, each in a revision of its own. With them it is a chain: see
+    /// Further transactions, each for its own revision. Together they form a chain: see
     /// [`Standby::write`].
     pub links: Vec<Link>,
 }
 
-/// A transaction whose guard is that the record has the value that the one before it wrote.
+/// A later transaction of a chain. Its guard is that the checkpoint has the value that the previous
+/// transaction wrote.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Link {
     pub checkpoint: Bytes,
@@ -51,7 +56,7 @@ pub struct Link {
 }
 
 impl Transaction {
-    /// The values that the record takes, in order.
+    /// The successive values of the checkpoint.
     pub fn records(&self) -> impl Iterator<Item = &Bytes> {
         let later = self.links.iter().map(|link| &link.checkpoint);
         std::iter::once(&self.checkpoint).chain(later)
@@ -60,26 +65,27 @@ impl Transaction {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// The checkpoint was last written in this revision of the standby.
+    /// The checkpoint key has this mod revision.
     WrittenAt(i64),
-    /// The same for the record of a promotion of format 4 or 5, which the transaction deletes.
+    /// The separate promotion key of format 4 or 5 has this mod revision. The transaction deletes
+    /// that key.
     SeparatePromotion(i64),
-    /// There is no checkpoint, and no key in the stream's scope.
+    /// No checkpoint or promotion record exists, and no key in the stream's scope.
     NothingThere,
-    /// There is neither a checkpoint nor a promotion; there may be any key.
+    /// No checkpoint or promotion record exists. Other keys may exist.
     NoRecord,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnAnswer {
-    /// Applied, in this revision.
+    /// Applied at this revision.
     Applied(i64),
-    /// The guard did not hold; nothing was written.
+    /// The guard failed, and nothing was written.
     GuardFailed,
-    /// The first `count` transactions of a chain were applied, the last of them in this revision.
+    /// The first `count` transactions of a chain were applied, the last of them at `revision`.
     Partial { count: usize, revision: i64 },
-    /// The guard of a link did not hold. Any number of the transactions before it may be applied,
-    /// now or later.
+    /// The guard of a link failed. Any number of the preceding transactions may have been applied,
+    /// or may still be.
     Unconfirmed,
 }
 
@@ -87,40 +93,42 @@ pub enum TxnAnswer {
 pub struct KeyValue {
     pub key: Bytes,
     pub value: Bytes,
-    /// The lease that it is attached to, 0 for none.
+    /// The attached lease, or 0.
     pub lease: LeaseId,
     pub created: Revision,
 }
 
-/// The public client API of one etcd cluster, as far as replication needs it. Each call is one
-/// attempt with a deadline; the caller handles failures.
+/// The part of etcd's client API that replication needs. Each call is one attempt with a deadline;
+/// the caller handles failures.
 pub trait Standby: Send {
-    /// Says which keys are the stream's, and whether it shares them. Until then all are its own.
+    /// Sets which keys belong to the stream, and whether they are shared. By default, all keys
+    /// belong to it exclusively.
     fn set_scope(&mut self, _stream: &str, _scope: &Scope) {}
 
-    /// The client of a real cluster, for reads of its history. A fake has none.
+    /// The client of a real cluster, for reading its history. `None` for a fake.
     fn client(&self) -> Option<&Cluster> {
         None
     }
 
-    /// The longest chain that is worth building now; 1 if transactions go one at a time anyway.
+    /// The maximum useful length of a chain at present; 1 if transactions are sent one at a time.
     fn chain_len_max(&self) -> usize {
         1
     }
 
-    /// Tries to apply a transaction, or the beginning of a chain, once. A refusal is about the
-    /// first transaction. After any other failure, any number of them may be applied.
+    /// Makes one attempt to apply a transaction, or a prefix of a chain. A refusal applies to the
+    /// first transaction. After any other failure, any number of them may have been applied.
     fn write(
         &mut self,
         transaction: &Transaction,
     ) -> impl Future<Output = Result<TxnAnswer, Failure>> + Send;
 
-    /// A `--max-request-bytes` for the transaction that was just refused as too large.
+    /// A `--max-request-bytes` that would admit the transaction just refused as too large.
     fn enough_bytes(&self, refused: &Transaction) -> usize {
         request::enough_bytes(&request::txn(refused, &[]))
     }
 
-    /// The stream's shared keys that are absent or another stream's. Later puts take them over.
+    /// Lists the stream's shared keys that are absent or owned by another stream, and lets later
+    /// puts take them over.
     fn reclaim(&mut self) -> impl Future<Output = Result<Vec<Bytes>, Failure>> + Send {
         async { Ok(Vec::new()) }
     }
@@ -129,34 +137,34 @@ pub trait Standby: Send {
     fn read(&mut self, key: &Bytes)
     -> impl Future<Output = Result<Option<Stored>, Failure>> + Send;
 
-    /// Reads up to `limit` keys of a range with their values, ascending, linearizably.
+    /// Reads up to `limit` keys of a range with their values, in ascending order, linearizably.
     fn read_range(
         &mut self,
         range: &KeyRange,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<KeyValue>, Failure>> + Send;
 
-    /// Reads up to `limit` keys of a range with the revisions that created them and wrote them
-    /// last, ascending, linearizably.
+    /// Reads up to `limit` keys of a range with their create and mod revisions, in ascending order,
+    /// linearizably.
     fn read_revisions(
         &mut self,
         range: &KeyRange,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<(Bytes, [Revision; 2])>, Failure>> + Send;
 
-    /// Asks who it is, linearizably, so an answer also shows that it has a quorum.
+    /// Reads the cluster id and revision. The read is linearizable, so success also shows that the
+    /// cluster has a quorum.
     fn about(&mut self) -> impl Future<Output = Result<About, Failure>> + Send;
 
-    /// Up to `limit` keys in the stream's scope, as examples from a standby that should hold none
-    /// of them.
+    /// Lists up to `limit` keys in the stream's scope, to report a standby that should be empty.
     fn foreign_keys(
         &mut self,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<Bytes>, Failure>> + Send;
 
-    /// Raises its revision to at least this one by puts of `padding`, many at once, each of them
-    /// only while the record at that key is as that revision wrote it. The revision then: lower if
-    /// the record is another one.
+    /// Raises the revision to at least `to` with concurrent puts of the `padding` key. Each put is
+    /// guarded by `record`, a key and its expected mod revision. Returns the revision reached,
+    /// which is below `to` if the guard failed.
     fn raise_revision(
         &mut self,
         padding: &Bytes,
@@ -164,12 +172,12 @@ pub trait Standby: Send {
         to: i64,
     ) -> impl Future<Output = Result<i64, Failure>> + Send;
 
-    /// Compacts the history before `revision`. Success if that was done already.
+    /// Compacts the history before `revision`. Succeeds if it is already compacted.
     fn compact(&mut self, revision: i64) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// Finds the longest operation list that it takes, its `--max-txn-ops`.
+    /// Probes the cluster's `--max-txn-ops`, which no API reports.
     fn txn_ops_max(&mut self) -> impl Future<Output = Result<usize, Failure>> + Send;
 
-    /// An attempt failed in a way that another endpoint may not.
+    /// Switches to another endpoint after a failure that may be specific to this one.
     fn try_another_endpoint(&mut self);
 }

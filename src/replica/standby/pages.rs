@@ -1,4 +1,4 @@
-//! Reads a range of any size in answers of a bounded one.
+//! Reads a key range of any size from the standby in pages of bounded size.
 
 use bytes::Bytes;
 
@@ -7,11 +7,11 @@ use crate::etcd::ids::Revision;
 use crate::etcd::pager::{PageSize, PageSummary, Pager};
 use crate::etcd::range::KeyRange;
 
-/// Starts small, since the ledger's values are large.
+/// Starts with small pages, because ledger values are large.
 const VALUES: PageSize = PageSize::adaptive(4);
 const REVISIONS: PageSize = PageSize::Keys(10_000);
 
-/// The unread part of a range.
+/// A cursor over a key range.
 #[derive(Clone, Debug)]
 pub struct Pages(Pager);
 
@@ -21,25 +21,25 @@ impl Pages {
         Self(Pager::new(range, VALUES))
     }
 
-    /// True once the last key was read.
+    /// True once the last key has been read.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.rest().is_none()
     }
 
-    /// The unread part. It may start well after the last key that was returned.
+    /// The unread part of the range. It may start well after the last key returned.
     #[must_use]
     pub fn rest(&self) -> Option<&KeyRange> {
         self.0.rest()
     }
 
-    /// Continues at `key`, which may have been read already.
+    /// Continues at `key`, which may already have been read.
     pub fn seek(&mut self, key: &[u8]) {
         self.0.seek(key);
     }
 
-    /// The next keys with their values; empty at the end. After a failure the same page can be
-    /// asked for again, and will be smaller.
+    /// The next keys with their values; empty at the end. After a failure, the next call retries
+    /// with a smaller page.
     pub async fn next<S: Standby>(&mut self, standby: &mut S) -> Result<Vec<KeyValue>, Failure> {
         while let Some(request) = self.0.request() {
             let page = match standby.read_range(&request.range, request.limit).await {
@@ -66,8 +66,7 @@ impl Pages {
     }
 }
 
-/// Reads the revisions that created a key and wrote it last, of all keys in these ranges; `each`
-/// hears them in order.
+/// Calls `each` with the create and mod revision of every key in `ranges`, in order.
 pub async fn read_all_revisions<S: Standby>(
     standby: &mut S,
     ranges: &[KeyRange],

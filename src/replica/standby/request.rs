@@ -1,8 +1,9 @@
-//! A transaction of ours as a request to etcd. Pure.
+//! Encodes guarded transactions as etcd `TxnRequest`s, for both the client API and ordered writes.
+//! Pure.
 //!
 //! # Source
-//! etcd `server/etcdserver/v3_server.go`, `processInternalRaftRequestOnce`: the whole entry counts
-//! against `--max-request-bytes`, with the name of our user.
+//! etcd `server/etcdserver/v3_server.go`, `processInternalRaftRequestOnce`: the whole raft entry,
+//! including the user name, counts against `--max-request-bytes`.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,7 +17,7 @@ use crate::pipeline::plan::{Nested, Put, Write};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::Value;
 
-/// For the header with the user, and numbers that grow.
+/// Allows for the request header with the user name, and for numbers that grow.
 const MARGIN_BYTES: usize = 1 << 10;
 
 pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -24,8 +25,8 @@ pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// etcd's `CompareResult`.
 const LESS: i32 = 2;
 
-/// The request for the first transaction of a chain. `scope`: the ranges that
-/// [`Guard::NothingThere`] wants empty.
+/// The request for the first transaction of a chain. `scope` lists the ranges that
+/// [`Guard::NothingThere`] requires to be empty.
 pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
     let key = &transaction.checkpoint_key;
     let mut success = operations(key, &transaction.checkpoint, &transaction.writes);
@@ -53,8 +54,8 @@ pub(super) fn links(transaction: &Transaction) -> impl ExactSizeIterator<Item = 
     })
 }
 
-/// An empty put of `key`, if the record is still as that revision wrote it. It does nothing once
-/// the key was written in revision `to`, so late or duplicated copies cannot overshoot.
+/// An empty put of `key`, guarded by the mod revision in `record`. It has no effect once `key` was
+/// written at revision `to` or later, so delayed or duplicated copies cannot overshoot.
 pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> TxnRequest {
     let holds = record.map(|(key, at)| equal(key, TargetUnion::ModRevision(*at)));
     let is_short = Compare {
@@ -68,7 +69,8 @@ pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> Tx
     }
 }
 
-/// A transaction that makes a raft entry, succeeds, and changes nothing.
+/// A transaction that succeeds and creates a raft entry, but no revision. etcd sends a transaction
+/// with a put through raft even if the put is never executed.
 pub(super) fn no_op() -> TxnRequest {
     let key = Bytes::from_static(b"-");
     let never = Compare {
@@ -86,10 +88,10 @@ pub(super) fn no_op() -> TxnRequest {
     }
 }
 
-/// A write, and the mod revision that its key must have, if any; 0 stands for no key.
+/// A write, and optionally the mod revision that its key must have; 0 means that the key is absent.
 pub(super) type Conditional = (Write, Option<i64>);
 
-/// The request with these operations in the place of the transaction's writes.
+/// The request for `transaction`, with `ops` instead of its writes.
 pub(super) fn conditional_txn(
     transaction: &Transaction,
     ops: &[Nested<Conditional>],
@@ -123,7 +125,7 @@ fn conditional(nested: &Nested<Conditional>) -> RequestOp {
     }))
 }
 
-/// A `--max-request-bytes` that lets the transaction through, in whole KiB.
+/// A `--max-request-bytes` that admits the request, rounded up to whole KiB.
 pub(super) fn enough_bytes(request: &TxnRequest) -> usize {
     (request.encoded_len() + MARGIN_BYTES).next_multiple_of(1 << 10)
 }
@@ -139,7 +141,8 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
         }
         Guard::NoRecord => no_record().into(),
         Guard::NothingThere => {
-            // A range compare holds if each key in the range has version 0, so if there is no key.
+            // etcd applies a range comparison to every key in the range. Existing keys have a
+            // version above 0, so this holds only if the range is empty.
             let empty = scope.iter().map(|range| Compare {
                 range_end: range.request_end(),
                 ..absent(range.start())

@@ -1,4 +1,4 @@
-//! The file that stray writes are saved to before they are repaired: one JSON object per line. IO.
+//! The file in which stray writes are saved before they are repaired, as one JSON object per line.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -12,17 +12,19 @@ use super::suspects::StrayWrite;
 use crate::etcd::base64;
 use crate::text::Escape as _;
 
-/// Nothing is added to a file of this size. It is never rotated: it may have the only copies.
+/// Nothing is appended once the file has this size. It is never rotated, because it may contain the
+/// only copy of the writes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const MODE: u32 = 0o600;
 
-/// The file of an instance with this data directory.
+/// The file's path for an instance with this data directory.
 #[must_use]
 pub fn stray_file_in(data_dir: &Path) -> PathBuf {
     data_dir.join("stray-writes.jsonl")
 }
 
-/// A file for a command, which has no data directory. It is created only if it is needed.
+/// The file's path for a command, which has no data directory. The file is created only when
+/// needed.
 #[must_use]
 pub fn temporary_stray_file() -> PathBuf {
     let name = format!("etcd-syncer-stray-writes-{:016x}.jsonl", fastrand::u64(..));
@@ -45,7 +47,7 @@ pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
     let lines: String = writes.iter().map(|write| line(write, &time)).collect();
     let written = file.write_all(lines.as_bytes());
     if let Err(error) = written.and_then(|()| file.sync_all()) {
-        // Half a line would corrupt the next one.
+        // A partial line would corrupt the next one.
         file.set_len(before.len())?;
         return Err(error);
     }

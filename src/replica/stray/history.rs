@@ -1,4 +1,5 @@
-//! Reads from the standby what other clients did to the stream's keys. IO.
+//! Reads the standby's MVCC history and current keys to find what other clients wrote to the
+//! stream's keys.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,19 +26,20 @@ use crate::replica::compare::{Difference, differences};
 use crate::replica::standby::{Etcd, KeyValue};
 use crate::replica::{Wanted, known};
 
-/// No longer history is read: etcd loads all of it into memory, again for each 1,000 revisions that
-/// it sends.
+/// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
+/// revisions that it sends.
 const REVISIONS_MAX: i64 = 50_000;
-/// The stray writes that one read collects, and the overhead that is counted for each.
+/// The limit on the stray writes that one read collects. Each counts with an overhead of
+/// `WRITE_BYTES`.
 const FOUND_BYTES_MAX: usize = 16 << 20;
 const WRITE_BYTES: usize = 128;
 const READ_WITHIN: Duration = Duration::from_secs(15);
 const ASK_PROGRESS_EVERY: Duration = Duration::from_millis(10);
-/// Older versions report progress ahead of the events, which they send every 100 ms. There a watch
-/// counts as caught up after this long without one.
+/// Older etcd versions can send a progress notification ahead of pending events, which they send
+/// every 100 ms. With those versions, a watch counts as caught up after this long without an event.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// The stray writes of a range of revisions, oldest first.
+/// The stray writes in a range of revisions, oldest first.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Found {
     pub(in crate::replica) writes: Vec<StrayWrite>,
@@ -66,7 +68,7 @@ impl From<Failure> for Interrupted {
     }
 }
 
-/// A standby as seen by a stream whose keys are its own.
+/// Read access to the history of a stream whose keys are exclusive.
 #[derive(Clone, Copy)]
 pub(in crate::replica) struct History<'a> {
     pub(super) cluster: &'a Cluster,
@@ -75,7 +77,7 @@ pub(in crate::replica) struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    /// None for a shared scope, where other writers are expected.
+    /// `None` without a client, or for a shared scope, where other writers are expected.
     pub(in crate::replica) fn of(
         cluster: Option<&'a Cluster>,
         stream: &'a str,
@@ -89,7 +91,7 @@ impl<'a> History<'a> {
         })
     }
 
-    /// One linearizable read, which adds nothing to the standby's raft log.
+    /// Reads the current watermark with one linearizable read, which adds nothing to the raft log.
     pub(in crate::replica) async fn reading(self) -> Result<Reading, Failure> {
         let keys = [
             reserved::checkpoint_key(self.stream),
@@ -114,15 +116,16 @@ impl<'a> History<'a> {
         })
     }
 
-    /// The stray writes between a watermark and a reading. Costs nothing if there is no foreign
-    /// revision.
+    /// The stray writes between `since` and `until`. Sends no request if no other client has
+    /// created a revision.
     pub(super) async fn writes(self, since: Watermark, until: &Reading) -> Result<Found, Failure> {
         if until.now.is_clean_since(since) {
             return Ok(Found::default());
         }
         let reading = async {
             let mut after = since.revision.max(until.now.revision - REVISIONS_MAX);
-            // A compaction drops the deletes of its own revision, so the watch starts one earlier.
+            // A compaction drops the deletes at its own revision, so start one revision earlier to
+            // detect that.
             let mut from = after.max(1);
             while after < until.now.revision {
                 match Box::pin(self.watch(from, after, until)).await {
@@ -131,7 +134,7 @@ impl<'a> History<'a> {
                         return Ok(found);
                     }
                     Err(Interrupted::Failed(failure)) => return Err(failure),
-                    // What is left of the history is still worth saving.
+                    // The remaining history is still worth saving.
                     Err(Interrupted::Compacted(at)) => (from, after) = (at, at.max(after + 1)),
                 }
             }
@@ -142,7 +145,8 @@ impl<'a> History<'a> {
         found.unwrap_or_else(|_| Err(late()))
     }
 
-    /// The same for a command, which compares all keys instead of trying again.
+    /// Like `writes`, but reports a failure as a partial result. For commands, which then compare
+    /// all keys instead of retrying.
     pub(in crate::replica) async fn writes_or_unknown(
         self,
         since: Watermark,
@@ -155,9 +159,9 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Watches from revision `from`, and collects the stray writes later than `after`.
+    /// Watches from revision `from`, and collects the stray writes after revision `after`.
     async fn watch(self, from: i64, after: i64, until: &Reading) -> Result<Found, Interrupted> {
-        // All watches are opened first, so that etcd serves them in one pass over its history.
+        // Open all watches first, so that etcd serves them in one pass over its history.
         let checkpoint = KeyRange::single(&reserved::checkpoint_key(self.stream));
         let ranges = self.scope.standby_ranges().iter().chain([&checkpoint]);
         let opening = ranges.map(|range| self.cluster.watch(range, Some(Revision(from))));
@@ -207,7 +211,7 @@ impl<'a> History<'a> {
         try_join_all(keys.iter().map(|key| self.read_at(key, 0))).await
     }
 
-    /// The state of a key at a revision; 0 is the latest.
+    /// The state of a key at `revision`; 0 means the latest.
     pub(super) async fn read_at(self, key: &Bytes, revision: i64) -> Result<StrayWrite, Failure> {
         let options = GetOptions::new().with_revision(revision);
         let mut response = self.cluster.get_large(key, options).await?;
@@ -219,7 +223,7 @@ impl<'a> History<'a> {
         Ok(found.map_or_else(missing, |kv| record(kv.0)).into())
     }
 
-    /// Compares all keys at a revision, 0 for the latest, with the state that they should have.
+    /// Compares all keys at `revision` (0 means the latest) with `state`.
     pub(in crate::replica) async fn compare(
         self,
         state: &PrimaryState,
@@ -263,7 +267,7 @@ impl From<storagepb::KeyValue> for StrayWrite {
     }
 }
 
-/// Reads a watch of the checkpoint up to its write in revision `last`.
+/// Collects the stream's own revisions from a watch on the checkpoint, up to revision `last`.
 async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Interrupted> {
     let (mut own, mut reached) = (OwnRevisions::default(), 0);
     while reached < last {
@@ -272,7 +276,8 @@ async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Inte
             Watched::Progress(_) => {}
             Watched::Events(events) => {
                 for event in events {
-                    // The record of a promotion is no checkpoint, and revokes no lease with keys.
+                    // A promotion record does not decode as a checkpoint, and revokes no lease with
+                    // keys.
                     let revokes_next = Checkpoint::decode(&event.value)
                         .is_ok_and(|checkpoint| checkpoint.deletion.is_some());
                     reached = event.mod_revision;
@@ -284,8 +289,8 @@ async fn own_revisions(mut watch: Watch, last: i64) -> Result<OwnRevisions, Inte
     Ok(own)
 }
 
-/// Reads a watch until it has delivered revision `last`. With `quiet_since`, the time at which it
-/// was opened, its reports of progress alone are not trusted.
+/// Reads a watch until it has delivered revision `last`. If `quiet_since` is set, to the time the
+/// watch was opened, progress notifications count only after `QUIET` without events.
 async fn read_up_to(
     mut watch: Watch,
     last: i64,
@@ -314,8 +319,9 @@ async fn read_up_to(
     Ok(())
 }
 
-/// The keys with stray writes that no instance has saved and repaired yet, and the point up to
-/// which that is known; none for a shared scope. Changes nothing, and works beside an instance.
+/// The keys with stray writes that no instance has saved and repaired yet, and the watermark up to
+/// which that list is complete (`None` for a shared scope). Read-only, and safe while an instance
+/// is running.
 pub async fn unverified_keys(
     standby: &mut Etcd,
     stream: &str,
@@ -334,7 +340,7 @@ pub async fn unverified_keys(
         if !known.checkpoint.is_whole() || known.checkpoint.deletion.is_some() {
             return Ok((keys, None));
         }
-        // The ledger holds from its checkpoint up to the next one, which is after the reading.
+        // The ledger is valid from its checkpoint until the next one, which is after the reading.
         let at = known.written_at.max(reading.now.revision);
         let note = |difference: Difference| keys.extend([difference.name]);
         Box::pin(history.compare(&known.state, at, note)).await?;

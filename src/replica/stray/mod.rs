@@ -1,14 +1,16 @@
-//! Stray writes: changes that other clients make to the stream's keys before a promotion.
+//! Detects, saves and repairs stray writes: changes that other clients make to the stream's keys
+//! before a promotion. Used by the replication loop and by promotion. The directory contains these
+//! three stages:
 //!
 //! ```text
-//! Watermark: did another client make a revision?   one small read a second
-//! History:   which of our keys did it write?       a short watch over those revisions
-//! Strays:    log, count, save, then repair         between batches, or in a promotion
+//! Watermark: did another client create a revision?    one small read per second
+//! History:   which replicated keys did it write?      a short watch over those revisions
+//! Strays:    log, count, save, then repair            between batches, or in a promotion
 //! ```
 //!
 //! The watermark up to which all stray writes are saved and repaired is stored with the batches, so
-//! the next instance, `switch` or `promote` continues from there. Where the standby's history is
-//! gone, all keys are compared with the ledger instead.
+//! the next instance, `switch` or `promote` resumes from there. If the standby's history is
+//! compacted, all keys are compared with the ledger instead.
 
 mod file;
 mod history;

@@ -1,4 +1,5 @@
-//! The task that looks for stray writes, so that no batch waits for the standby's history. IO.
+//! The background task that polls for stray writes, so that reading the standby's history never
+//! delays a batch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::client::Cluster;
 use crate::replica::ReplicaOptions;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// Failed reads of the history in a row, after which all keys are compared instead.
+/// After this many consecutive failures to read the history, all keys are compared instead.
 const FAILURES_MAX: u32 = 3;
 
 /// The stray writes since the previous finding.
@@ -23,7 +24,7 @@ pub(super) struct Finding {
     pub(super) until: Watermark,
 }
 
-/// Dropping it ends the task.
+/// A handle to the task. Dropping it aborts the task.
 #[derive(Debug)]
 pub(super) struct Monitor {
     pub(super) findings: mpsc::Receiver<Finding>,
@@ -57,7 +58,8 @@ async fn run(history: History<'_>, mut since: Watermark, findings: mpsc::Sender<
                 }
                 reported = since;
             } else if reported != since && findings.try_send(finding).is_ok() {
-                // While the replica is busy with a snapshot, a later finding replaces this one.
+                // An empty finding may be dropped, as during a snapshot installation, because a
+                // later one supersedes it.
                 reported = since;
             }
         }
@@ -69,7 +71,7 @@ async fn poll(history: History<'_>, since: Watermark, failures: &mut u32) -> Opt
     let reading = match history.reading().await {
         Ok(reading) => reading,
         Err(failure) => {
-            // The stream's writer reports an outage of the standby.
+            // The stream's writer already reports an outage of the standby.
             tracing::debug!(%failure, "cannot poll the standby for stray writes");
             history.cluster.leave_endpoint();
             return None;

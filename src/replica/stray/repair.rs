@@ -1,4 +1,5 @@
-//! Logs, counts and saves stray writes, and works out the writes that repair them. IO.
+//! Logs, counts and saves stray writes, and computes the writes that repair them. Used by a running
+//! stream and by promotion.
 
 use std::path::PathBuf;
 
@@ -17,28 +18,28 @@ use crate::pipeline::resolve::PrimaryState;
 use crate::replica::compare::{Difference, KeyMismatch};
 use crate::text::Escape as _;
 
-/// Keys that are repaired at once, while batches wait.
+/// Keys per repair step. Batches wait during a step.
 pub(in crate::replica) const KEYS_PER_REPAIR: usize = 50;
-/// Of the writes that are found together, this many are logged one by one.
+/// Of the writes that are found together, this many are logged individually.
 const LOGGED_MAX: usize = 5;
 
-/// Stray writes, for the status.
+/// The state of stray writes, for the status page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayView {
     /// Puts and deletes since the instance started.
     pub total: u64,
     /// Keys that are not repaired yet.
     pub unrepaired_keys: usize,
-    /// Another client wrote, and a comparison has yet to find out which keys.
+    /// Another client has written, and a full comparison has yet to identify the keys.
     pub is_comparing: bool,
-    /// Why they cannot be saved, which blocks the repair.
+    /// Why the writes cannot be saved, which blocks their repair.
     pub save_error: Option<String>,
 }
 
-/// The stray writes that are found and not repaired yet.
+/// The stray writes that have been found but not repaired.
 #[derive(Debug)]
 pub(in crate::replica) struct Strays {
-    /// None for a writer that makes no repairs, such as a replay.
+    /// `None` for a writer that makes no repairs, such as a replay.
     file: Option<PathBuf>,
     pub(super) suspects: Suspects,
     unsaved: Vec<StrayWrite>,
@@ -63,12 +64,12 @@ impl Strays {
         self.suspects.contains(key)
     }
 
-    /// True while there are writes that the file does not have. Nothing is repaired then.
+    /// True while some writes are not saved to the file. Nothing is repaired until they are.
     pub(in crate::replica) fn is_blocked(&self) -> bool {
         !self.unsaved.is_empty()
     }
 
-    /// Takes the writes that the history has up to a revision.
+    /// Adds, logs and saves the writes found in the history up to revision `until`.
     pub(in crate::replica) async fn add_history(&mut self, writes: Vec<StrayWrite>, until: i64) {
         let new = self.suspects.add_history(writes, until);
         self.record(new).await;
@@ -94,7 +95,7 @@ impl Strays {
         self.save().await;
     }
 
-    /// Tries to save what is unsaved. A failure is logged once, and stays in the status.
+    /// Tries to save the unsaved writes. A failure is logged once, and remains in the status.
     pub(super) async fn save(&mut self) {
         let Some(path) = self.file.as_ref().filter(|_| self.is_blocked()) else {
             return self.unsaved.clear();
@@ -117,7 +118,7 @@ impl Strays {
     }
 
     /// Compares keys with the ledger, saves those that differ, and returns the writes that repair
-    /// them. A key is left out if it cannot be saved, or if its right value is not to be had.
+    /// them. A key is skipped if it cannot be saved, or if its correct value is unavailable.
     pub(in crate::replica) async fn plan_repair(
         &mut self,
         history: History<'_>,
@@ -156,7 +157,7 @@ impl Strays {
         Ok(writes)
     }
 
-    /// The right value of a key, if the standby's own history still has it.
+    /// The correct value of a key, if the standby's history still has it.
     async fn earlier_value(
         &self,
         history: History<'_>,
@@ -165,7 +166,7 @@ impl Strays {
     ) -> Option<Bytes> {
         let (_, meta) = difference.needs_value()?;
         let mut revisions = self.suspects.revisions_before(&difference.name);
-        // An aligned standby got the value in the same revision as the primary.
+        // An aligned standby wrote the value at the same revision as the primary.
         revisions.push(meta.modified.0);
         for revision in revisions {
             match history.read_at(&difference.name, revision).await {
@@ -179,7 +180,7 @@ impl Strays {
         None
     }
 
-    /// These keys were written with their right state.
+    /// Records that these keys were written with their correct state.
     pub(in crate::replica) fn note_repaired(&mut self, keys: &[Bytes]) {
         keys.iter().for_each(|key| self.suspects.remove(key));
         let left = self.suspects.keys().len();
@@ -190,8 +191,8 @@ impl Strays {
     }
 }
 
-/// The writes that remove differences. A value is taken from the primary only if it is the one that
-/// the ledger has the digest of; otherwise its key is left out.
+/// The writes that repair `differences`. A value from the primary is used only if it matches the
+/// digest in the ledger; otherwise its key is skipped.
 pub(in crate::replica) async fn corrections(
     differences: Vec<Difference>,
     state: &PrimaryState,
@@ -207,7 +208,7 @@ pub(in crate::replica) async fn corrections(
     let correction = |difference: Difference| {
         let value = match (difference.expected, difference.found) {
             (None, _) => return Some(Write::Delete(KeyRange::single(&difference.name))),
-            // The lease may end before this is written, and the key with it.
+            // Write the value explicitly: the lease may expire and delete the key before this put.
             (Some(_), KeyMismatch::Leased(value)) => value,
             (Some((_, meta)), KeyMismatch::Nothing | KeyMismatch::OtherValue) => {
                 let value = values.next().flatten();

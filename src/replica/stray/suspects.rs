@@ -1,4 +1,4 @@
-//! The keys that other clients wrote, until each is verified against the ledger. Pure.
+//! Tracks the keys that other clients wrote, until each has been verified against the ledger. Pure.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,14 +13,14 @@ use crate::replica::compare::{Difference, differences};
 use crate::replica::standby::KeyValue;
 use crate::text::Escape as _;
 
-/// A put or delete by another client, or the state that one left.
+/// A put or delete by another client, or the state of a key after one.
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::replica) struct StrayWrite {
-    /// As the standby names it.
+    /// The key's name in the standby.
     pub(in crate::replica) key: Bytes,
     /// 0 for a key that was found missing.
     pub(super) revision: i64,
-    /// None for a delete.
+    /// `None` for a delete.
     pub(in crate::replica) value: Option<Bytes>,
     pub(super) lease: LeaseId,
 }
@@ -40,13 +40,13 @@ impl StrayWrite {
         }
     }
 
-    /// False for the delete of a key that should not exist anyway, as when a stray key expires.
+    /// False for the deletion of a key that should not exist anyway, as when a stray key expires.
     pub(in crate::replica) fn matters(&self, scope: &Scope, state: &PrimaryState) -> bool {
         let key = scope.to_primary(&self.key);
         self.value.is_some() || key.is_some_and(|key| state.key(&key).is_some())
     }
 
-    /// How the key differs from the ledger, if this is its current state.
+    /// How the key differs from the ledger, taking this write as its current state.
     pub(super) fn difference(self, scope: &Scope, state: &PrimaryState) -> Option<Difference> {
         let range = KeyRange::single(&self.key);
         let found = self.value.map(|value| KeyValue {
@@ -69,7 +69,7 @@ impl StrayWrite {
     }
 }
 
-/// The first and the last revision in which a key is known to be written by another client.
+/// The first and last revision at which another client is known to have written a key.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     first: i64,
@@ -79,9 +79,9 @@ struct Span {
 #[derive(Debug, Default)]
 pub(super) struct Suspects {
     keys: BTreeMap<Bytes, Span>,
-    /// The last key that was handed out in this round.
+    /// The last key returned in the current round.
     cursor: Option<Bytes>,
-    /// Writes that were found by reading a key, and that the history may still report.
+    /// Writes that were found by reading a key, and that the history may report again.
     read_early: BTreeMap<Bytes, i64>,
 }
 
@@ -90,7 +90,7 @@ impl Suspects {
         self.keys.keys()
     }
 
-    /// Adds the writes that the history has up to revision `until`, and returns the new ones.
+    /// Adds the writes found in the history up to revision `until`, and returns the new ones.
     pub(super) fn add_history(
         &mut self,
         mut writes: Vec<StrayWrite>,
@@ -134,7 +134,7 @@ impl Suspects {
         self.keys.contains_key(key)
     }
 
-    /// The next keys of this round. None at its end; the next call starts another round.
+    /// The next keys of the current round. Empty at its end; the following call starts a new round.
     pub(super) fn next_keys(&mut self, count: usize) -> Vec<Bytes> {
         let start = self.cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
         let rest = self.keys.range((start, Bound::Unbounded));
@@ -143,7 +143,7 @@ impl Suspects {
         keys
     }
 
-    /// The revisions of the standby at which a key may still have had the primary's value.
+    /// The standby revisions at which the key may still have had the primary's value.
     pub(super) fn revisions_before(&self, key: &[u8]) -> Vec<i64> {
         let span = self.keys.get(key).into_iter();
         let before = span.flat_map(|span| [span.last - 1, span.first - 1]);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_new_once_whichever_way_finds_it_first() {
+    fn write_is_reported_once_whether_read_or_watched_first() {
         let mut suspects = Suspects::default();
         let history = vec![put("a", 5), delete("b", 6)];
         assert_eq!(suspects.add_history(history.clone(), 6), history);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_stay_do_not_starve_the_others() {
+    fn unrepaired_keys_do_not_starve_the_others() {
         let mut suspects = Suspects::default();
         suspects.add_history(vec![put("a", 2), put("b", 3), put("c", 4)], 4);
         let rounds = [(); 4].map(|()| suspects.next_keys(2).concat());

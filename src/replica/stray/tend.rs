@@ -1,4 +1,5 @@
-//! Handles the monitor's findings between the batches of a running stream. IO.
+//! Schedules the saving and repair of the monitor's findings between the batches of a running
+//! stream, and defers compactions that would destroy the history needed for it.
 
 use std::time::{Duration, Instant};
 
@@ -16,15 +17,15 @@ use crate::replica::claim::{Patience, failed};
 use crate::replica::standby::{Leases, Standby};
 use crate::replica::{CommitError, Replica, ReplicaOptions, Shown};
 
-/// Between attempts to save, and between rounds over the keys that could not be repaired.
+/// The interval between attempts to save, and between rounds over keys that could not be repaired.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// Batches wait during a step, so the next one waits this many times as long. The second factor is
-/// for a step that repairs nothing, as when the primary does not respond.
+/// A step blocks batches, so it is followed by a pause of this multiple of its duration. The second
+/// factor applies if the step repaired nothing, as when the primary does not respond.
 const REST: [u32; 2] = [2, 10];
-/// A promotion needs a checkpoint that stands still until it has loaded the ledger, and then makes
-/// the repairs itself.
+/// A promotion needs an unchanging checkpoint until it has loaded the ledger, and then makes the
+/// repairs itself.
 const PAUSE_FOR_PROMOTION: Duration = Duration::from_secs(30);
-/// The least time between two comparisons that make up for missing history.
+/// The minimum interval between full comparisons that substitute for missing history.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
 /// An idle stream stores its watermark after this many revisions outside its scope, so that a
 /// promotion has little history to read.
@@ -37,29 +38,31 @@ enum Comparison {
     Running,
 }
 
-/// The progress and the schedule of a running stream's work on stray writes.
+/// The progress and schedule of a running stream's handling of stray writes.
 #[derive(Debug)]
 pub(in crate::replica) struct Tending {
     strays: Strays,
     monitor: Option<Monitor>,
     arrived: Option<Finding>,
-    /// The stray writes up to here are found.
+    /// All stray writes up to this point have been found.
     examined: Watermark,
-    /// Those up to here are also saved and repaired; none where they are not tracked.
+    /// All stray writes up to this point have also been saved and repaired. `None` if stray writes
+    /// are not tracked.
     verified: Option<Watermark>,
     stored: Option<Watermark>,
-    /// The watermark is worth a transaction of its own, once it has advanced.
+    /// Store the watermark in a separate transaction once it has advanced.
     must_store: bool,
     comparison: Comparison,
     next_comparison: Instant,
     next_step: Instant,
     paused_until: Instant,
-    /// The repair of some keys was not tried yet, and may need their earlier values.
+    /// The repair of some keys has not been attempted yet, and may need their earlier values.
     needs_history: bool,
     defers_compaction: bool,
 }
 
-/// The point from which a new writer of the stream looks for stray writes. Waits for the standby.
+/// The watermark from which a new writer of the stream searches for stray writes. Retries while the
+/// standby is unavailable.
 pub(in crate::replica) async fn baseline<S: Standby>(
     standby: &mut S,
     options: &ReplicaOptions,
@@ -106,7 +109,7 @@ impl Tending {
         }
     }
 
-    /// The watermark for the next transaction, unless the standby has it.
+    /// The watermark to store with the next transaction, unless it is already stored.
     pub(in crate::replica) fn to_store(&self) -> Option<Watermark> {
         self.verified.filter(|_| self.verified != self.stored)
     }
@@ -115,7 +118,7 @@ impl Tending {
         self.stored = self.verified;
     }
 
-    /// A comparison of all keys has ended.
+    /// Records that a comparison of all keys has completed.
     pub(in crate::replica) fn note_compared(&mut self) {
         if self.comparison == Comparison::Running {
             self.comparison = Comparison::NotNeeded;
@@ -142,12 +145,13 @@ impl Tending {
         }
     }
 
-    /// Memory is bounded by leaving further writes in the history while some cannot be saved.
+    /// False while writes cannot be saved. Further writes then stay in the standby's history, which
+    /// bounds memory use.
     fn can_receive(&self) -> bool {
         self.arrived.is_none() && !self.strays.is_blocked()
     }
 
-    /// True if every stray write that was found is repaired.
+    /// True if every stray write found so far is repaired.
     pub(in crate::replica) fn is_settled(&self) -> bool {
         self.strays.keys().len() == 0 && self.comparison == Comparison::NotNeeded
     }
@@ -164,7 +168,7 @@ impl Tending {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Takes the monitor's next finding, and makes one step of the repair if that is due.
+    /// Takes the monitor's next finding, and runs one repair step if it is due.
     pub(in crate::replica) async fn tend_strays(
         &mut self,
         primary: Option<&Members>,
@@ -201,7 +205,7 @@ impl<S: Standby + Leases> Replica<S> {
         tending.must_store |= unstored.is_some_and(|it| until.foreign_since(it) > UNSTORED_MAX);
         if found.is_partial {
             tending.comparison = Comparison::Needed;
-            // Beside a part of the keys, the other client has most likely written its own.
+            // With a partial scope, the other client most likely wrote keys outside the scope.
             let is_stray = *scope.prefixes() == Prefixes::default();
             let view = &tending.strays.view;
             view.send_modify(|view| view.is_comparing = is_stray);
@@ -221,7 +225,7 @@ impl<S: Standby + Leases> Replica<S> {
         let began = Instant::now();
         self.tending.next_step = began + RETRY_EVERY;
         self.tending.strays.save().await;
-        // `switch` takes the stream from a checkpoint that stands still, too.
+        // `switch` also needs an unchanging checkpoint to take over the stream.
         let is_frozen = self.checkpoint.frozen.is_some();
         if self.tending.strays.is_blocked() || is_frozen || !self.is_streaming() {
             return Ok(());
@@ -243,7 +247,8 @@ impl<S: Standby + Leases> Replica<S> {
         self.tending.needs_history &= !keys.is_empty();
         if !keys.is_empty() {
             let count = keys.len();
-            // The ledger does not describe the standby's copy of a key that a batch is to write.
+            // Skip keys with unwritten changes: for them, the primary state is ahead of the
+            // standby.
             let scope = &self.options.scope;
             keys.retain(|key| {
                 let key = scope.to_primary(key);
@@ -257,7 +262,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.tending.verified = Some(self.tending.examined);
             self.tending.needs_history = false;
             self.shown.follow.send_modify(|view| view.checked.left = 0);
-            // Or the next writer would report the same writes again.
+            // Otherwise the next writer would report the same writes again.
             if std::mem::take(&mut self.tending.must_store) {
                 self.tending.stored = None;
                 self.repair(Vec::new()).await?;
@@ -266,12 +271,13 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
-    /// True if the stream's keys are its own, so that a difference is a stray write.
+    /// True if the stream's keys are exclusive, so that any difference is a stray write.
     pub(in crate::replica) fn tracks_strays(&self) -> bool {
         self.tending.verified.is_some()
     }
 
-    /// Saves and repairs those of the keys that differ from the ledger. Returns how many are left.
+    /// Saves and repairs those of `keys` that differ from the ledger. Returns the number left
+    /// unrepaired.
     pub(in crate::replica) async fn repair_strays(
         &mut self,
         keys: &[Bytes],
@@ -291,7 +297,7 @@ impl<S: Standby + Leases> Replica<S> {
                 .ok(),
         };
         let Some(writes) = planned else {
-            // Keys that only a comparison has found must not be forgotten.
+            // Keys that only the audit has found must not be forgotten.
             if !keys.iter().all(|key| strays.is_suspect(key)) {
                 tending.comparison = Comparison::Needed;
             }
@@ -307,11 +313,11 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(left.count())
     }
 
-    /// False while a compaction at this revision could drop stray writes that are not found yet, or
-    /// the values that they replaced. [`Self::tend_strays`] then tries it again.
+    /// False while compacting at `revision` could discard stray writes that are not found yet, or
+    /// the values that they replaced. [`Self::tend_strays`] then retries the compaction.
     pub(in crate::replica) async fn may_compact(&mut self, revision: i64) -> bool {
         let (options, tending) = (&self.options, &mut self.tending);
-        // A file that cannot be written must not let the standby grow.
+        // An unwritable file must not block compaction, or the standby would keep growing.
         let is_monitoring = tending.monitor.is_some() && !tending.strays.is_blocked();
         let standby = self.writer.standby().client().filter(|_| is_monitoring);
         let Some(history) = History::of(standby, &options.stream, &options.scope) else {

@@ -1,7 +1,7 @@
-//! Tells the stream's revisions of the standby from those of other clients. Pure.
+//! Distinguishes the standby revisions that the stream created from those of other clients. Pure.
 //!
-//! Each revision that the stream makes puts either its checkpoint or its padding key, so the
-//! versions of these two keys count them.
+//! Each of the stream's transactions puts either its checkpoint or its padding key, so the sum of
+//! these two keys' versions counts the stream's revisions.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use crate::pipeline::reserved;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watermark {
     pub(in crate::replica) revision: i64,
-    /// How many revisions the stream had made by then.
+    /// The number of revisions that the stream had created by then.
     pub(super) own: i64,
 }
 
 impl Watermark {
-    /// True if the stream has made every revision since `earlier`.
+    /// True if the stream created every revision since `earlier`.
     pub(in crate::replica) fn is_clean_since(self, earlier: Self) -> bool {
         self.foreign_since(earlier) == 0
     }
@@ -29,7 +29,7 @@ impl Watermark {
         (self.revision - earlier.revision) - (self.own - earlier.own)
     }
 
-    /// The write that stores it as the stream's verified watermark.
+    /// The write that stores this as the stream's verified watermark.
     pub(in crate::replica) fn to_write(self, stream: &str) -> Write {
         Write::put(reserved::verified_key(stream), self.encode())
     }
@@ -48,19 +48,20 @@ impl Watermark {
     }
 }
 
-/// One consistent read of the standby's revision and the stream's own keys.
+/// One consistent read of the standby's revision and the stream's checkpoint, padding and watermark
+/// keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
     pub(in crate::replica) now: Watermark,
-    /// The revision that last wrote the checkpoint; 0 if there is none.
+    /// The checkpoint's mod revision, or 0 if there is no checkpoint.
     pub(super) checkpoint_at: i64,
     pub(super) stored: Option<Watermark>,
 }
 
 impl Reading {
     /// The point up to which the standby counts as verified. Without a stored watermark, as after
-    /// `seed` or an upgrade, that is the last checkpoint. Padding after it then looks foreign,
-    /// which costs one read of the history.
+    /// `seed` or an upgrade, that is the last checkpoint. Later padding then looks like another
+    /// client's writes, which costs one read of the history.
     pub(in crate::replica) fn verified(&self) -> Watermark {
         let stored = self.stored.filter(|it| it.revision <= self.now.revision);
         stored.unwrap_or(match self.checkpoint_at {
@@ -78,8 +79,8 @@ impl Reading {
 pub(super) struct OwnRevisions(BTreeMap<i64, bool>);
 
 impl OwnRevisions {
-    /// `revokes_next`: the stream goes on to delete keys by revoking a lease, which is the one
-    /// change that it makes without a checkpoint.
+    /// `revokes_next` means that the stream next deletes keys by revoking a lease, which is its
+    /// only change to keys that does not write the checkpoint.
     pub(super) fn insert(&mut self, revision: i64, revokes_next: bool) {
         self.0.insert(revision, revokes_next);
     }
@@ -101,11 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn revisions_beyond_our_own_are_foreign() {
+    fn revisions_not_created_by_the_stream_are_foreign() {
         assert!(at(10, 3).is_clean_since(at(10, 3)));
         assert!(at(110, 103).is_clean_since(at(10, 3)));
         assert_eq!(at(112, 103).foreign_since(at(10, 3)), 2);
-        // A deleted padding key starts counting again.
+        // The version of a deleted padding key starts again from 0.
         assert!(!at(12, 1).is_clean_since(at(10, 3)));
     }
 
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_revocation_of_our_lease_is_not_stray() {
+    fn revoking_the_bulk_delete_lease_is_not_a_stray_write() {
         let mut own = OwnRevisions::default();
         for (revision, revokes_next) in [(5, false), (7, true), (10, false)] {
             own.insert(revision, revokes_next);

@@ -1,8 +1,9 @@
-//! Users and roles of the real standby. Requests that the client library cannot build are sent raw:
-//! password hashes, and permissions of a kind that it does not know.
+//! Implements `Auth` for a real etcd cluster. Uses raw gRPC requests, because the client library
+//! cannot send password hashes or permission types that it does not know.
 //!
 //! # Source
-//! etcd `api/etcdserverpb/rpc.proto`, service Auth; `api/v3rpc/rpctypes/error.go` for the texts.
+//! etcd `api/etcdserverpb/rpc.proto`, service Auth; `api/v3rpc/rpctypes/error.go` for the error
+//! texts.
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -17,17 +18,18 @@ use crate::pipeline::resolve::Permission;
 use crate::replica::standby::{Auth, Failure, Standby as _};
 use crate::text::{Command, Side, message};
 
-/// A request that answers with nothing to read.
+/// A response whose content is not needed.
 type Done = etcdpb::AuthDone;
 
-/// Each question is a commit of the standby up to 3.6.
+/// Concurrent auth reads. Up to etcd 3.6, each one costs the standby a commit.
 const QUESTIONS_AT_A_TIME: usize = 32;
 
-/// Each new user keeps one processor of the standby busy with a hash for some 60 ms.
+/// Concurrent auth changes. Hashing a new user's password occupies one CPU of the standby for about
+/// 60 ms.
 const HASHES_AT_A_TIME: usize = 4;
 
 impl Etcd {
-    /// A login that is meant to fail, for the reason that etcd gives.
+    /// A login that is expected to fail. Only etcd's error text matters.
     async fn log_in_without_password(&self, name: &str) -> Result<(), Failure> {
         let request = etcdpb::AuthenticateRequest {
             name: name.to_owned(),
@@ -40,7 +42,8 @@ impl Etcd {
 }
 
 impl Auth for Etcd {
-    /// By a login: `AuthStatus` would end members of 3.4 during their upgrade.
+    /// Probes with a login, because an `AuthStatus` request crashes 3.4 members during a rolling
+    /// upgrade.
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
         if self.cluster.session().credentials().is_some() {
             let connection = self.cluster.connection().await?;
@@ -150,7 +153,8 @@ impl Auth for Etcd {
     }
 }
 
-/// Errors that mean a change is already in effect, unless it needs the missing user or role.
+/// Errors that mean that a change is already in effect, unless the change requires the missing user
+/// or role.
 const DONE_ALREADY: [&str; 6] = [
     "user name already exists",
     "role name already exists",
@@ -160,7 +164,7 @@ const DONE_ALREADY: [&str; 6] = [
     "permission is not granted to the role",
 ];
 
-/// Errors that mean our picture of the store is out of date.
+/// Errors that mean that the cached auth store is out of date.
 const PRESUMPTIONS: [&str; 3] = [
     "root user does not exist",
     "root user does not have root role",
@@ -176,7 +180,7 @@ fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> 
     };
     let text = failure.reason();
     let says = |part: &&str| text.contains(*part);
-    // A role or a user that is not there cannot be given anything.
+    // These calls require the user or role to exist.
     let presumes = match call {
         AuthCall::GrantRole { .. }
         | AuthCall::GrantPermission { .. }
@@ -200,7 +204,7 @@ fn meaning(call: &AuthCall, answer: Result<(), Failure>) -> Result<(), Failure> 
 }
 
 impl Etcd {
-    /// Asks several at a time; none for a user or a role that is not there.
+    /// Sends reads concurrently. `None` for a user or role that does not exist.
     async fn send_all<Q, A>(
         &mut self,
         path: &'static str,
@@ -248,7 +252,7 @@ impl Etcd {
         self.cluster.attempt(Box::pin(request)).await
     }
 
-    /// One change, once.
+    /// Makes one attempt at one change.
     async fn attempt(&self, to: &Connection, call: &AuthCall) -> Result<(), Failure> {
         let answer: Result<Done, Failure> = match call {
             AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
@@ -309,7 +313,7 @@ impl Etcd {
         answer.map(drop)
     }
 
-    /// A new user's request, which never has an empty password unless that is meant.
+    /// The request to add a user. The password is empty only for a `no_password` user.
     fn add_user(
         &self,
         name: &str,
@@ -358,14 +362,14 @@ impl Etcd {
         text(credentials.password.expose())
     }
 
-    /// Right after requests began to be checked: are ours let through?
+    /// Verifies, right after auth was enabled, that the standby accepts etcd-syncer's credentials.
     async fn prove(&mut self) -> Result<(), Failure> {
         let proof = match self.cluster.session().credentials() {
             Some(_) => {
                 let connection = self.cluster.connection().await?;
                 self.cluster.log_in(&connection).await.map(drop)
             }
-            // Without a login there is nothing to try, and only the end of a promotion gets here.
+            // There are no credentials to verify. This happens only at the end of a promotion.
             None if self.cluster.session().certified().is_none() => Ok(()),
             None => self.users().await.map(drop),
         };
@@ -397,7 +401,7 @@ fn text(password: &Bytes) -> Result<String, Failure> {
         .map_err(|_| Failure::Refused("a password that is no text".into()))
 }
 
-/// 256 bits, below the 72 bytes that etcd takes.
+/// 256 random bits. In base64 they stay below bcrypt's limit of 72 bytes, which etcd enforces.
 fn random_password() -> Result<String, Failure> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)

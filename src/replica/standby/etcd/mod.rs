@@ -1,5 +1,6 @@
-//! The real standby: a stream's operations on it, through etcd's public client API and,
-//! for ordered writes, its peer port.
+//! Implements the standby traits for a real etcd cluster, through its client API and, for ordered
+//! writes, its peer port. The submodules contain the auth calls, and raising the revision or the
+//! raft index.
 
 mod auth;
 mod raise;
@@ -24,11 +25,11 @@ pub struct Etcd {
     cluster: Cluster,
     ordered: OrderedWriter,
     scope: Box<Scope>,
-    /// With a shared scope, these are read and written in the place of its keys.
+    /// With a shared scope, reads and writes go to these private copies instead of the keys.
     copies: Option<Copies>,
     adoption: Adoption,
     txn_ops_max: Option<usize>,
-    /// For the last transaction.
+    /// A `--max-request-bytes` that would admit the last transaction.
     enough_bytes: usize,
 }
 
@@ -45,11 +46,10 @@ impl From<etcd_client::KeyValue> for KeyValue {
     }
 }
 
-/// Beyond this length of an operation list no standby is asked whether it takes it.
+/// The upper bound of the probe for `--max-txn-ops`.
 const TXN_OPS_PROBED_MAX: usize = 4096;
 
 impl Etcd {
-    /// The standby that this cluster is, or is to be.
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         Self {
@@ -63,14 +63,14 @@ impl Etcd {
         }
     }
 
-    /// The same standby, with ordered writes through this peer port.
+    /// Enables ordered writes through `port`, if there is one.
     #[must_use]
     pub fn with_peer_port(self, port: Option<PeerPort>) -> Self {
         let ordered = OrderedWriter::new(port);
         Self { ordered, ..self }
     }
 
-    /// Holds for the puts from now on.
+    /// Sets which keys of other writers subsequent puts take over.
     pub fn adopt(&mut self, adoption: Adoption) {
         self.adoption = adoption;
     }
@@ -101,7 +101,8 @@ impl Etcd {
         let ops =
             Box::pin(copies.operations(&self.cluster, &transaction.writes, self.adoption)).await?;
         let count = ops.len();
-        // The ledger's records are among them, so its places are free for the conditions.
+        // The operations include the ledger's records, so the slots reserved for those are free for
+        // the per-key conditions.
         let ops = nest(ops, list_max(limit)).ok_or_else(|| {
             let enough = enough_txn_ops(count);
             Failure::TooManyOps(format!(
@@ -111,7 +112,7 @@ impl Etcd {
         Ok(request::conditional_txn(transaction, &ops))
     }
 
-    /// Where the stream keeps the keys of a range.
+    /// The range in which the stream stores the keys of `range`.
     fn stored(&self, range: &KeyRange) -> KeyRange {
         self.copies
             .as_ref()
@@ -126,7 +127,8 @@ impl Etcd {
     }
 
     async fn takes_txn_ops(&self, count: usize) -> Result<bool, Failure> {
-        // Only reads and no write, so it never enters the standby's log; the list is checked first.
+        // A read-only transaction does not enter the raft log, and etcd checks the number of
+        // operations first.
         let compare = Compare::version("-", CompareOp::Less, 0);
         let txn = Txn::new().when(vec![compare; count]);
         match self.cluster.txn(&txn).await {
@@ -273,7 +275,7 @@ impl Standby for Etcd {
     }
 
     async fn txn_ops_max(&mut self) -> Result<usize, Failure> {
-        // The answer is in lowest..highest.
+        // Binary search: the limit is in `lowest..highest`. etcd's default of 128 is tried first.
         let (mut lowest, mut highest) = (1, TXN_OPS_PROBED_MAX);
         if self.takes_txn_ops(128).await? {
             lowest = 128;

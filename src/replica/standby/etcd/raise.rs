@@ -1,7 +1,7 @@
-//! Raises the standby's revision or raft index with many copies of one transaction. IO.
+//! Raises the standby's revision (padding) or raft index by sending many copies of one transaction.
 //!
-//! Their order does not matter, so the client API gets them concurrently. Ordered writes are still
-//! several times as fast.
+//! Their order does not matter, so they can go through the client API concurrently. Ordered writes
+//! are still several times faster.
 
 use std::time::Duration;
 
@@ -16,18 +16,18 @@ use crate::exit::Fatal;
 use crate::replica::standby::ordered::Sent;
 use crate::replica::standby::{Failure, request};
 
-/// Requests in flight on the client API, which refuses writes while 5,000 committed entries are not
-/// applied.
+/// Concurrent requests on the client API. etcd rejects writes while 5,000 committed entries are
+/// unapplied.
 const IN_FLIGHT: usize = 768;
-/// Requests between two checks of the progress, and of whether ordered writes are available again.
+/// Requests per round. Progress and the availability of ordered writes are checked between rounds.
 const ROUND_MAX: usize = 8_192;
 const TEST_ENTRIES: u64 = 32;
-/// Long enough for the election of a leader.
+/// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
 impl Etcd {
-    /// Sends the padding transaction until the revision is `to`. Returns the revision, which is
-    /// lower if the transaction's guard fails.
+    /// Repeats the padding transaction until the revision is `to`. Returns the revision reached,
+    /// which is lower if the transaction's guard fails.
     pub(super) async fn pad(&mut self, padding: &TxnRequest, to: i64) -> Result<i64, Failure> {
         let mut now = self.cluster.about().await?.revision;
         while now < to {
@@ -42,8 +42,11 @@ impl Etcd {
         Ok(now)
     }
 
-    /// Raises the raft index to `to`, unless more than `most` entries are missing. Entries of other
-    /// clients count, too.
+    /// Raises the raft index to `to`, unless that takes more than `most` entries. Entries of other
+    /// clients also count.
+    ///
+    /// etcd's simple auth tokens contain a raft index, and a request with a token from the primary
+    /// hangs until the standby has reached that index.
     pub async fn raise_index(&mut self, to: RaftIndex, most: u64) -> Result<RaftIndex, Fatal> {
         let mut now = self.cluster.index().await?;
         if now.distance_to(to) > most {
@@ -71,15 +74,15 @@ impl Etcd {
         Ok(now)
     }
 
-    /// Proposes a few transactions that change nothing, to test ordered writes. The peer port's
-    /// status has the outcome.
+    /// Tests ordered writes by proposing a few transactions without effect. The result is in the
+    /// peer port's status.
     pub async fn test_ordered_writes(&mut self) -> Result<(), Fatal> {
         let to = RaftIndex(self.cluster.index().await?.0 + TEST_ENTRIES);
         self.raise_index(to, TEST_ENTRIES).await.map(drop)
     }
 
-    /// Sends up to `count` copies of a transaction. The response is the one with the highest
-    /// revision, and has succeeded only if all have.
+    /// Sends up to `count` copies of a transaction. The returned response has the highest revision,
+    /// and `succeeded` only if all copies succeeded.
     async fn repeat(&mut self, txn: &TxnRequest, count: u64) -> Result<Sent, Failure> {
         let count = usize::try_from(count).unwrap_or(usize::MAX).min(ROUND_MAX);
         if self.ordered.is_available() {

@@ -1,8 +1,10 @@
-//! Finds the standby's leader among the configured peer URLs, and posts proposals to it. IO.
+//! Finds the standby's leader among the configured peer URLs, and posts the proposals of ordered
+//! writes to it.
 //!
-//! No peer route reports a member's id, and a configured URL need not be the advertised one (NAT,
-//! proxies). So the leader is recognised by the route on which followers forward lease renewals:
-//! for lease 0, which never exists, only the leader responds with "lease not found".
+//! No peer route reports the responding member's id, and a configured URL may differ from the
+//! advertised one (NAT, proxies). So the leader is identified through the route on which followers
+//! forward lease renewals: for lease 0, which never exists, only the leader responds with "lease
+//! not found".
 //!
 //! # Source
 //! etcd `server/lease/leasehttp/http.go`; `server/etcdserver/api/rafthttp/http.go`.
@@ -23,11 +25,11 @@ use crate::peer::handshake;
 use crate::tls::Tls;
 use crate::tls::http::{HttpCall, HttpConnection, HttpError, Reply};
 
-/// Writes wait for this long at most before they fall back to the client API.
+/// The longest that a write waits before it falls back to the client API.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// etcd closes a peer connection after five idle seconds.
 const IDLE_MAX: Duration = Duration::from_secs(3);
-/// A round trip that is shorter than the application of one proposal.
+/// A round trip below this is shorter than applying one proposal.
 const NEAR: Duration = Duration::from_millis(5);
 /// Enough for a member list.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -70,13 +72,13 @@ impl LeaderError {
 pub(super) struct Member {
     url: String,
     connection: HttpConnection,
-    /// The shortest time that a request took.
+    /// The shortest request duration observed.
     round_trip: Duration,
 }
 
 impl Member {
-    /// Connects, and verifies the cluster before anything else is sent: the URL may be the
-    /// primary's by mistake.
+    /// Connects, and verifies the cluster id before sending anything else, because the URL may
+    /// point to the primary by mistake.
     pub(super) async fn connect(
         url: &str,
         tls: Option<&Tls>,
@@ -155,7 +157,7 @@ fn http_error(url: &str, error: HttpError) -> LeaderError {
 pub(super) struct Leader {
     pub(super) id: MemberId,
     pub(super) term: u64,
-    /// Learned again with each connection: members may have restarted with other limits.
+    /// Learned again for each connection, because members may have restarted with different limits.
     pub(super) limits: Limits,
     cluster: ClusterId,
     version: Version,
@@ -209,7 +211,7 @@ impl Leader {
         self.member.round_trip > NEAR
     }
 
-    /// Returns once raft has taken the message, which says nothing about its being applied.
+    /// Returns once raft has accepted the message, which does not guarantee that it is applied.
     pub(super) async fn propose(&mut self, message: Bytes) -> Result<(), LeaderError> {
         let call = handshake::post_as_outsider(self.cluster, self.version, message);
         let status = self.member.send(call).await?.status;

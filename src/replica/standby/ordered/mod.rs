@@ -1,16 +1,18 @@
-//! Ordered writes: several transactions in one raft proposal to the standby's leader. IO.
+//! Ordered writes: the fast path that sends several transactions to the standby's leader in one
+//! raft proposal. The directory contains leader discovery, proposal encoding and validation, and
+//! the fallback to the client API.
 //!
-//! etcd's client API reorders concurrent requests, and sequential ones cost an fsync each. A
+//! etcd's client API reorders concurrent requests, and sequential requests cost one fsync each. A
 //! `MsgProp` on the leader's peer port carries any number of entries, which are appended in order:
 //!
 //! ```text
-//! transactions 1 .. n-1 ----MsgProp----> peer port of the leader     no response
-//! transaction n ----------------Txn----> client API                  its guard settles them all
+//! transactions 1 .. n-1 ----MsgProp----> peer port of the leader     no result
+//! transaction n ----------------Txn----> client API                  its guard confirms them all
 //! ```
 //!
-//! The leader has stepped the proposal when it responds, so the last transaction is ordered after
-//! it through whichever member it is sent. Correctness rests on the guards alone: a proposal that
-//! is dropped, delayed or duplicated changes nothing. After any failure the client API is used, and
+//! The leader has stepped the proposal by the time it responds, so the last transaction is ordered
+//! after it, whichever member receives it. Correctness depends only on the guards: a dropped,
+//! delayed or duplicated proposal does no harm. After any failure, writes use the client API, and
 //! [`PeerPort`] decides when to retry.
 
 mod leader;
@@ -29,16 +31,17 @@ use super::request::TXN;
 use crate::client::Cluster;
 use crate::etcd::pb::etcdpb::TxnRequest;
 
-/// Transactions in a group. The client API refuses writes while 5,000 committed entries are not
-/// applied, and several processes may write to one standby.
+/// The maximum number of transactions in a group. etcd's client API rejects writes while 5,000
+/// committed entries are unapplied, and several instances may write to one standby.
 pub(super) const GROUP_LEN_MAX: usize = 1_024;
-/// A long group is sent in several proposals, so that the standby applies one while the next is
-/// encoded and synced to its disk. For a distant leader, the round trips would cost more.
+/// A long group is split into proposals of this length, so that the standby applies one while the
+/// next is encoded and synced to disk. Groups for a distant leader are not split, because the round
+/// trips would cost more.
 const PROPOSAL_LEN_MAX: usize = 128;
-/// Bytes of a group: raft's own message size.
+/// The size limit of a group, equal to raft's maximum message size in etcd.
 pub const GROUP_BYTES_MAX: usize = 1 << 20;
 
-/// Sends transactions in order: in groups if there is a peer port to use, else one at a time.
+/// Sends transactions in order: in groups if the peer port is available, otherwise one at a time.
 #[derive(Debug, Default)]
 pub(super) struct OrderedWriter {
     port: Option<PeerPort>,
@@ -74,16 +77,17 @@ impl OrderedWriter {
         self.port.as_ref().is_some_and(PeerPort::is_available)
     }
 
-    /// The next group starts with a write through the client API, which validates the login again.
+    /// Drops the connection to the leader. The next write goes through the client API, which
+    /// validates the login again.
     pub(super) fn disconnect(&mut self) {
         self.leader = None;
     }
 
-    /// Sends `first` and as many of `later` as make a group. The caller reports to
-    /// [`Self::confirm`] whether the proposed ones were applied.
+    /// Sends `first` and as many of `later` as fit into a group. The caller must report to
+    /// [`Self::confirm`] whether the proposed transactions were applied.
     ///
     /// # Errors
-    /// A refusal is always that of `first`, with nothing proposed.
+    /// A refusal always applies to `first`, and means that nothing was proposed.
     pub(super) async fn send(
         &mut self,
         cluster: &Cluster,
@@ -97,7 +101,8 @@ impl OrderedWriter {
             Ok(response) => response,
             Err(failure) => {
                 self.disconnect();
-                // The proposed ones may still be applied, so the caller must retry to find out.
+                // The proposed transactions may still be applied, so the caller must retry to find
+                // out.
                 let is_refusal = !matches!(failure, Failure::Unknown(_) | Failure::NoSpace(_));
                 return Err(match is_refusal && proposed > 0 {
                     true => Failure::NotApplied(failure.reason().to_owned()),
@@ -107,7 +112,7 @@ impl OrderedWriter {
         };
         let term = response.header.as_ref().map(|header| header.raft_term);
         self.leader.take_if(|leader| Some(leader.term) < term);
-        // The write has shown that there is a leader, and that our login is accepted.
+        // The write has shown that there is a leader, and that the login is accepted.
         if has_more && proposed == 0 && self.leader.is_none() {
             Box::pin(self.connect(cluster)).await;
         }
@@ -117,7 +122,7 @@ impl OrderedWriter {
         Ok(Sent { proposed, response })
     }
 
-    /// Records whether the transactions that were proposed took effect.
+    /// Records whether the proposed transactions were applied.
     pub(super) fn confirm(&mut self, sent: &Sent, were_applied: bool) {
         let Some(port) = self.port.as_ref().filter(|_| sent.proposed > 0) else {
             return;
@@ -130,8 +135,8 @@ impl OrderedWriter {
         }
     }
 
-    /// Proposes all but the last transaction of a group. Returns their number, and the transaction
-    /// to send through the client API: `first` if nothing is known to be proposed.
+    /// Proposes all but the last transaction of a group. Returns their number and the transaction
+    /// to send through the client API, which is `first` if nothing is known to have been proposed.
     async fn propose(
         &mut self,
         cluster: &Cluster,
@@ -146,7 +151,7 @@ impl OrderedWriter {
         let (mut last, mut count, mut bytes) = (first.clone(), 0, 0);
         let mut later = later.take(GROUP_LEN_MAX - 1);
         loop {
-            // A transaction that is not admitted ends the group, as its last one.
+            // A transaction that fails validation becomes the last of the group.
             while (proposal.len() < PROPOSAL_LEN_MAX || leader.is_distant())
                 && bytes < GROUP_BYTES_MAX
                 && leader.limits.admit(&last)

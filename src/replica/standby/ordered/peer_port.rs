@@ -1,8 +1,9 @@
-//! The standby's peer URLs, and whether ordered writes use them at present. IO.
+//! Holds the standby's peer URLs, and tracks whether ordered writes are available or have fallen
+//! back to the client API.
 //!
-//! All clients of a process share one [`PeerPort`], so that a failure is logged once and delays
-//! only one write. Retries run in the background: an unresponsive port must not hold up the client
-//! API.
+//! All clients in a process share one [`PeerPort`], so that a failure is logged once and delays
+//! only one write. Retries run in the background, so that an unresponsive peer port does not block
+//! writes through the client API.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -37,12 +38,12 @@ struct State {
     backoff: Backoff,
 }
 
-/// Ordered writes, as `/status` reports them.
+/// The state of ordered writes, as reported by `/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct OrderedStatus {
-    /// Why the client API is used instead; none while ordered writes work.
+    /// Why the client API is used instead. `None` while ordered writes work.
     pub fallback: Option<String>,
-    /// How often a fallback began.
+    /// The number of times that writes fell back to the client API.
     pub fallbacks: u64,
     /// Transactions that were applied as proposals.
     pub proposed: u64,
@@ -75,8 +76,8 @@ impl PeerPort {
         self.state().status.clone()
     }
 
-    /// Looks for the leader without writing, so that a wrong URL or certificate is reported before
-    /// the first burst of writes.
+    /// Finds the leader without writing, so that a wrong URL or certificate is reported before the
+    /// first burst of writes.
     pub async fn probe(&self, cluster: ClusterId) {
         self.state().cluster = Some(cluster);
         if let Err(error) = self.find_leader(cluster).await {
@@ -84,7 +85,7 @@ impl PeerPort {
         }
     }
 
-    /// One error for each URL that does not lead to a member of this cluster.
+    /// One error for each URL that does not reach a member of `cluster`.
     pub async fn unreachable(&self, cluster: ClusterId) -> Vec<String> {
         let urls = self.urls().iter();
         let members = urls.map(|url| Member::connect(url, self.tls(), cluster));
@@ -131,7 +132,7 @@ impl PeerPort {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Holders only assign fields, so poisoning is harmless.
+        // Critical sections only assign fields, so poisoning is harmless.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -144,8 +145,8 @@ impl State {
     }
 }
 
-/// Makes the port available again once its leader responds. That ends the fallback if the leader
-/// was unreachable. After any other failure, only an applied proposal ends it.
+/// Makes the peer port available again once the leader responds. That ends the fallback if the
+/// leader was unreachable. After any other failure, only an applied proposal ends it.
 async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
     while let Some(port) = shared.upgrade().map(PeerPort) {
         let wait = port.state().backoff.next_wait();

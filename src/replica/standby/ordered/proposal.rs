@@ -12,16 +12,17 @@ use crate::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
 use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::peer::kind::MessageKind;
 
-/// etcd refuses an entry whose auth revision is older than its own, and then checks the user's
-/// current permissions. With this one only the permissions count, as for a login by certificate.
-/// etcd 3.4 has no call that reports the real auth revision.
+/// etcd rejects an entry whose auth revision is older than its own, and otherwise checks the user's
+/// current permissions. With the maximum value only the permissions matter, as for a login by
+/// certificate. etcd 3.4 has no call that reports the real auth revision.
 const AUTH_REVISION: u64 = u64::MAX;
 
 /// The sender of the message. etcd only checks that it is not a removed member.
 const SENDER: u64 = 1;
 
-/// Request ids of a member are its 16-bit prefix, 40 bits of its start time in milliseconds, and a
-/// counter. Ours have the time 0 under prefix 0, so no member is ever waiting for one of them.
+/// The range of request ids to use. A member's ids consist of its 16-bit prefix, 40 bits of its
+/// start time in milliseconds, and a counter. Ids in this range have prefix 0 and a time close to
+/// 0, so no member is ever waiting for one of them.
 pub(super) const REQUEST_IDS: u64 = 1 << 32;
 
 pub(super) struct Proposal {
@@ -30,7 +31,7 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// `user` must be one whose login the client API has accepted: the peer port trusts the name.
+    /// The client API must have accepted a login as `user`, because the peer port trusts the name.
     pub(super) fn new(leader: MemberId, user: String, request_id: u64) -> Self {
         Self {
             message: Message {
@@ -47,7 +48,7 @@ impl Proposal {
         }
     }
 
-    /// Returns the size of its entry.
+    /// Appends a transaction, and returns the size of its entry.
     pub(super) fn push(&mut self, txn: TxnRequest) -> usize {
         self.header.id = self.header.id % REQUEST_IDS + 1;
         let request = InternalRaftRequest {
@@ -68,8 +69,8 @@ impl Proposal {
         self.message.entries.len()
     }
 
-    /// The message with the entries since the last call. None without entries: raft panics on an
-    /// empty proposal.
+    /// Encodes and removes the entries pushed so far. `None` if there are none, because raft panics
+    /// on an empty proposal.
     pub(super) fn take(&mut self) -> Option<Bytes> {
         let message = (self.len() > 0).then(|| self.message.encode_to_vec().into());
         self.message.entries.clear();

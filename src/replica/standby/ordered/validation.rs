@@ -1,11 +1,11 @@
-//! Decides whether a transaction may be proposed. Pure.
+//! Decides whether a transaction is safe to propose through the peer port. Pure.
 //!
-//! The peer port skips the client API's validation, and a malformed entry makes every member panic
-//! at each restart. So a transaction is proposed only if the client API would certainly accept it.
-//! Any other one is sent through the client API, which gives the real verdict.
+//! The peer port bypasses the client API's validation, and a malformed entry makes every member
+//! panic, again at each restart. So a transaction is proposed only if the client API would
+//! certainly accept it. Any other transaction goes through the client API, which validates it.
 //!
-//! No call reports `--max-request-bytes`. The largest request that the client API has accepted
-//! stands in for it, and likewise for `--max-txn-ops`.
+//! No call reports `--max-request-bytes` or `--max-txn-ops`. The largest request that the client
+//! API has accepted serves as a lower bound for each.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v3rpc/key.go`: `checkTxnRequest`, `checkIntervals`.
@@ -16,7 +16,7 @@ use prost::Message as _;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, TxnRequest};
 
-/// Lower bounds of the standby's limits on a request.
+/// Lower bounds on the standby's request limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
     bytes: usize,
@@ -24,7 +24,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The client API has accepted this request, whether or not its guard held.
+    /// Records a request that the client API accepted, whether or not its guard held.
     pub(super) fn note_accepted(&mut self, txn: &TxnRequest) {
         self.bytes = self.bytes.max(txn.encoded_len());
         self.txn_ops = self.txn_ops.max(txn_ops(txn));
@@ -35,7 +35,8 @@ impl Limits {
     }
 }
 
-/// The smallest `--max-txn-ops` that lets the transaction through.
+/// The smallest `--max-txn-ops` that admits the transaction. etcd gives a nested transaction the
+/// limit minus the longest list of its parent.
 fn txn_ops(txn: &TxnRequest) -> usize {
     let longest = txn.compare.len().max(txn.success.len());
     let operations = txn.success.iter().chain(&txn.failure);
@@ -61,7 +62,7 @@ fn is_valid(txn: &TxnRequest) -> bool {
     puts.is_sorted_by(|a, b| a < b) && !deletes.iter().any(covers_a_put)
 }
 
-/// The keys that a transaction writes, at any depth.
+/// The keys that a transaction writes, at any nesting depth.
 #[derive(Default)]
 struct Keys<'a> {
     puts: Vec<&'a Bytes>,

@@ -1,17 +1,18 @@
-//! Lets a stream share its keys with other writers. IO.
+//! Lets a stream share a key range with other writers. The directory contains the ownership rule,
+//! reads of keys with their copies, and the monitoring of the other writers.
 //!
-//! Such a stream keeps a private copy of each key under the reserved prefix. The layers above read
-//! and write only the copies, so they see a standby of their own. This layer adds the key itself
-//! to each transaction, on a condition:
+//! Such a stream keeps a private copy of each key under the reserved prefix. Higher layers read and
+//! write only the copies, so they see an exclusive standby. This layer adds a conditional write of
+//! the public key to each transaction:
 //!
 //! ```text
-//! put copy/K;  if K is unchanged since we found it absent or ours: put K
-//! del copy/K;  if K is unchanged since we found it ours:           del K
+//! put copy/K;  if K is unchanged since it was read as absent or owned: put K
+//! del copy/K;  if K is unchanged since it was read as owned:           del K
 //! ```
 //!
-//! A key is ours if it has the mod revision of its copy, which only our transactions bring about.
-//! The copy holds the value, too. So a key that another writer deletes is put back without the
-//! source, and entries that depend on a value never see a foreign one.
+//! The stream owns a key that has the same mod revision as its copy, which only the stream's own
+//! transactions can cause. The copy also contains the value. So a key that another writer deletes
+//! is restored without the source, and entries that depend on a value never see another writer's.
 
 mod neighbours;
 mod read;
@@ -30,7 +31,8 @@ use crate::pipeline::resolve::Value;
 use rule::is_reserved;
 
 impl Copies {
-    /// Reads the keys that these writes touch, and returns the operations that obey the rule.
+    /// Reads the keys that `writes` affect, and returns the operations that the ownership rule
+    /// allows.
     pub(super) async fn operations(
         &self,
         cluster: &Cluster,

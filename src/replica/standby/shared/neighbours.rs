@@ -1,4 +1,5 @@
-//! Observes the other writers in a shared scope: counts their keys, and notices deletions. IO.
+//! Monitors the other writers in a shared scope: counts their keys for the status page, and detects
+//! deletions so that the replica can restore its keys.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -23,14 +24,14 @@ const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(120);
 /// The pause after a survey, as a multiple of its duration.
 const SURVEY_PAUSE_FACTOR: u32 = 100;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// A halted stream collects no more; a survey finds the rest.
+/// Bounds the deleted keys that accumulate while the stream is halted. A survey finds the rest.
 const DELETED_MAX: usize = 200_000;
-/// The owners of about so many shadowed keys are looked up.
+/// Owners are looked up for a sample of about this many shadowed keys.
 const OWNERS_ASKED: usize = 1_000;
 const NAMES_SHOWN: usize = 3;
 const NAME_CHARS_SHOWN: usize = 100;
 
-/// A number of keys, and the names of the first ones.
+/// A count of keys, with the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     pub count: u64,
@@ -64,7 +65,7 @@ impl fmt::Display for Sample {
     }
 }
 
-/// The keys in a scope that are not the stream's, by their [`Standing`].
+/// The keys in a scope that the stream does not own, by [`Standing`].
 #[derive(Debug, Default)]
 pub struct Survey {
     pub vacated: Vec<Bytes>,
@@ -93,22 +94,22 @@ impl Copies {
 pub struct Counts {
     pub foreign: Sample,
     pub shadowed: Sample,
-    /// A stream without a process that owns some of the shadowed keys.
+    /// A stream that owns some of the shadowed keys and has no running instance.
     pub stopped_owner: Option<String>,
 }
 
-/// The findings of [`Self::observe`]. Clones share them.
+/// The results of [`Self::observe`]. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Neighbours {
     pub counted: watch::Sender<Option<Counts>>,
-    /// Asks for a survey now.
+    /// Requests an immediate survey.
     pub outdated: Arc<Notify>,
-    /// Keys that were deleted, by any writer. The replica takes them and puts its own back.
+    /// Keys deleted by any writer. The replica drains this set and restores its own keys.
     pub deleted: watch::Sender<BTreeSet<Bytes>>,
 }
 
 impl Neighbours {
-    /// Runs until it is dropped.
+    /// Watches and surveys the scope until the future is dropped.
     pub async fn observe(
         &self,
         cluster: &Cluster,
@@ -126,14 +127,14 @@ impl Neighbours {
         }
     }
 
-    /// The watches come first, so the survey covers all deletions before them.
+    /// Opens the watches first, so that the survey covers all earlier deletions.
     async fn try_observe(
         &self,
         cluster: &Cluster,
         copies: &Copies,
         scope: &[KeyRange],
     ) -> Result<Infallible, Failure> {
-        // This also logs in, which a watch does not ask for.
+        // This call also logs in, which opening a watch would not trigger.
         let revision = cluster.about().await?.revision;
         let mut watches = Vec::new();
         for range in scope {

@@ -1,4 +1,4 @@
-//! Reads keys together with a stream's copies of them. IO.
+//! Reads shared keys together with a stream's private copies of them, and determines who owns them.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::reserved;
 use crate::replica::lock::lease_of;
 
-/// Fits etcd's default `--max-txn-ops`. A nested transaction would go through the log.
+/// Two reads per key fit etcd's default `--max-txn-ops` of 128. Nesting is avoided, because etcd
+/// sends a nested transaction through raft even if it only reads.
 const KEYS_AT_ONCE: usize = 64;
 const REQUESTS_AT_ONCE: usize = 16;
 
@@ -37,7 +38,7 @@ impl Detail {
 }
 
 impl Copies {
-    /// The pairs of these keys; those that are absent on both sides are left out.
+    /// Reads each key and its copy. Keys for which neither exists are omitted.
     pub async fn pairs(
         &self,
         cluster: &Cluster,
@@ -64,7 +65,7 @@ impl Copies {
         Ok(pairs)
     }
 
-    /// Visits the pairs in these ranges in order, a page at a time.
+    /// Visits the pairs in `ranges` in key order, reading a page at a time.
     pub async fn scan(
         &self,
         cluster: &Cluster,
@@ -93,7 +94,8 @@ impl Copies {
         Ok(())
     }
 
-    /// One transaction. If a side has more keys, also returns the last key known on both sides.
+    /// Reads keys and copies in one transaction. If either was truncated, also returns the last key
+    /// up to which both are complete.
     async fn read(
         &self,
         cluster: &Cluster,
@@ -144,7 +146,7 @@ impl Copies {
         Ok((pairs, ends.into_iter().min()))
     }
 
-    /// The pairs of those keys that exist, with their values and their owners.
+    /// Reads the value, copy and owner of each of `keys` that exists.
     pub async fn owned(
         &self,
         cluster: &Cluster,
@@ -181,7 +183,7 @@ impl Copies {
         Ok(owned)
     }
 
-    /// Those of the keys that no lease and no stream will ever delete.
+    /// The subset of `keys` that no lease and no stream will ever delete.
     pub async fn unclaimed(
         &self,
         cluster: &Cluster,
@@ -193,7 +195,7 @@ impl Copies {
     }
 }
 
-/// The streams that have records in a standby.
+/// Lists the streams that have records in a standby.
 pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
     let (mut names, mut from) = (Vec::new(), reserved::PREFIX.as_bytes().to_vec());
     let first = GetOptions::new()
@@ -204,7 +206,7 @@ pub async fn stream_names(standby: &Cluster) -> Result<Vec<String>, Failure> {
         from = match reserved::stream_of(found.key()) {
             Some(name) => {
                 names.push(name.to_owned());
-                // Skips its ledger: `0` is the byte after `/`.
+                // Skip the stream's other records: `0` is the byte after `/`.
                 format!("{}{name}0", reserved::PREFIX).into_bytes()
             }
             None => [found.key(), b"\0"].concat(),

@@ -1,5 +1,5 @@
-//! The rule for a shared key: a stream changes it only if it is absent, or if the stream wrote it
-//! last. Pure.
+//! The ownership rule for shared keys: a stream changes a key only if it is absent, or if the
+//! stream wrote it last. Pure.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::pipeline::reserved;
 use crate::pipeline::resolve::Value;
 use crate::replica::standby::request::Conditional;
 
-/// Names the private copies of one stream.
+/// The key prefix of one stream's private copies.
 #[derive(Clone, Debug)]
 pub struct Copies(Bytes);
 
@@ -24,7 +24,7 @@ impl Copies {
         [&self.0, key].concat().into()
     }
 
-    /// The copies of a range. A range of our own records stands for itself.
+    /// The range that contains the copies of `range`. A reserved range maps to itself.
     #[must_use]
     pub fn range(&self, range: &KeyRange) -> KeyRange {
         if is_reserved(range.start()) {
@@ -38,7 +38,7 @@ impl Copies {
         KeyRange::between(start.clone(), end).unwrap_or_else(|| KeyRange::single(&start))
     }
 
-    /// The name of a key that was read from [`Self::range`] of `range`.
+    /// The public name of a key that was read from [`Self::range`] of `range`.
     #[must_use]
     pub fn original(&self, range: &KeyRange, key: Bytes) -> Bytes {
         match key.strip_prefix(self.0.as_ref()) {
@@ -47,7 +47,7 @@ impl Copies {
         }
     }
 
-    /// The write as it goes to the copies, where nothing stands in its way.
+    /// Redirects a write to the copies, which need no condition.
     pub(super) fn write(&self, write: &Write) -> Conditional {
         let write = match write {
             Write::Put(put) if is_reserved(&put.key) => write.clone(),
@@ -65,7 +65,7 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(reserved::PREFIX.as_bytes())
 }
 
-/// The state of a key. Value and lease are known only if values were read.
+/// The state of a key. `value` and `lease` are valid only if values were read.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Version {
     pub modified: i64,
@@ -73,7 +73,7 @@ pub struct Version {
     pub lease: LeaseId,
 }
 
-/// A key and a stream's copy of it, at one revision.
+/// A public key and a stream's copy of it, read at the same revision.
 #[derive(Clone, Default)]
 pub struct Pair {
     pub public: Option<Version>,
@@ -83,17 +83,17 @@ pub struct Pair {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Absent,
-    /// The stream wrote it last.
+    /// The stream wrote the key last.
     Ours,
-    /// Another writer deleted it, and the stream is to put it back.
+    /// Another writer deleted the key, and the stream must restore it.
     Vacated,
-    /// Another writer's key stands in the place of the stream's.
+    /// The stream has a copy, but another writer wrote the public key.
     Shadowed,
-    /// Only another writer has it.
+    /// The key belongs to another writer, and the stream has no copy.
     Foreign,
 }
 
-/// The party that will delete a key one day.
+/// Who is responsible for eventually deleting a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     Unknown,
@@ -109,17 +109,19 @@ impl Owner {
     }
 }
 
-/// The exceptions to the rule: keys of other writers that a put takes over.
+/// Exceptions to the ownership rule: which keys of other writers a put takes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Adoption {
     Never,
-    /// For a first copy: keys without an owner that have had the right value since this revision.
+    /// For the initial copy: keys without an owner that have the right value and were last written
+    /// before this revision.
     SameValue {
         before: i64,
     },
-    /// At an operator's request: keys without an owner, and those of stopped streams.
+    /// At an operator's request: keys without an owner, and keys of stopped streams.
     Orphans,
-    /// For a promotion: keys of other streams, which would delete them under our clients.
+    /// For a promotion: keys of other streams, which could otherwise delete keys that clients of
+    /// the promoted stream use.
     FromStreams,
 }
 
@@ -151,7 +153,7 @@ impl Pair {
         }
     }
 
-    /// The put of the key itself, if the rule or an adoption allows it.
+    /// The put of the public key, if the ownership rule or an adoption allows it.
     pub(super) fn put(&self, put: &Put, is_adopted: bool) -> Option<Conditional> {
         let value = match (self.standing(), &put.value) {
             (Standing::Shadowed | Standing::Foreign, _) if !is_adopted => return None,
@@ -180,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_absent_and_own_keys_are_written_and_only_if_they_are_unchanged() {
+    fn only_absent_or_owned_keys_are_written_and_only_if_unchanged() {
         let version = |modified| {
             (modified > 0).then_some(Version {
                 modified,
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_copy_adopts_no_key_that_was_written_after_it_began() {
+    fn initial_copy_adopts_no_key_written_after_it_started() {
         let (value, lease) = (Bytes::from("v"), LeaseId(0));
         let put = Put {
             key: "k".into(),
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_range_ends_with_the_copies() {
+    fn unbounded_range_maps_to_the_copies_only() {
         let (copies, open) = (Copies::of("a"), KeyRange::from(Bytes::from("k")));
         let range = copies.range(&open);
         assert!(range.contains(&copies.key(b"\xff")) && !range.contains(&copies.key(b"j")));
