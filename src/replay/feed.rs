@@ -1,5 +1,5 @@
-//! Feeds entries from files to the task that applies them, no faster than it takes them. IO, on a
-//! thread of its own.
+//! Reads the entries of a replay from the files and sends them to the replica, with backpressure.
+//! Runs on a blocking thread. IO.
 
 use std::collections::VecDeque;
 
@@ -19,10 +19,10 @@ pub(super) struct FileFeed {
     durable: watch::Receiver<RaftIndex>,
     judge: watch::Sender<Result<Judge, UnknownVersion>>,
     until: Option<RaftIndex>,
-    /// Not sent yet.
+    /// Entries that are read but not yet sent.
     ready: Vec<CommittedEntry>,
     ready_bytes: usize,
-    /// The last index and the size of each piece that is sent and not yet durable.
+    /// The last index and the size of each chunk that is sent but not yet durable.
     open: VecDeque<(RaftIndex, usize)>,
     open_bytes: usize,
 }
@@ -32,7 +32,7 @@ struct Gone;
 
 const PIECE_ENTRIES: usize = 256;
 const PIECE_BYTES: usize = 1 << 20;
-/// Limit on entries that are read and not yet durable.
+/// Limit on the size of entries that are read but not yet durable.
 const OPEN_BYTES_MAX: usize = 64 << 20;
 /// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
@@ -93,7 +93,7 @@ impl FileFeed {
         Ok(())
     }
 
-    /// Sends the ready entries, and waits until at most `bytes_max` are not durable.
+    /// Sends the buffered entries, and waits until at most `bytes_max` bytes are not yet durable.
     fn flush(&mut self, bytes_max: usize) -> Result<(), Gone> {
         let ready = std::mem::take(&mut self.ready);
         if let Some(last) = ready.last().map(|entry| entry.entry.index) {

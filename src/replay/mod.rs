@@ -1,14 +1,15 @@
-//! Replays a primary's data directories, a saved snapshot or a captured log through the same path
-//! as entries from a running primary. IO.
+//! Replays a primary's data directories, a saved snapshot or a captured log into the standby,
+//! through the same path as entries from a running primary. This directory opens the files, plans
+//! the replay, feeds the entries to the replica and builds the report. IO.
 //!
 //! ```text
 //! data directories --+
-//! saved snapshot ----+--check---plan--> database, if need be --install--+--> standby
+//! saved snapshot ----+--check---plan--> database, if needed  --install--+--> standby
 //! captured log ------+             `--> entries after it -----apply-----+
 //! ```
 //!
-//! Everything that can be checked is checked before the first write. A process that follows the
-//! primary for the same stream is fenced by the first write, as by any other process.
+//! All possible checks run before the first write. That write fences any instance that is
+//! replicating the same stream, as a write by any other instance would.
 
 pub mod capture;
 mod feed;
@@ -39,7 +40,7 @@ use source::ReplayFiles;
 pub use report::{ReplayReport, Tail, TailEntry};
 pub use source::check_data_dirs;
 
-/// Where entries come from.
+/// The files to replay.
 #[derive(Clone, Debug)]
 pub enum ReplayFrom {
     /// Data directories of stopped members of one primary, and captured logs.
@@ -51,9 +52,9 @@ pub enum ReplayFrom {
 #[derive(Clone, Debug)]
 pub struct ReplayOptions {
     pub from: ReplayFrom,
-    /// Overrides the release that the files indicate.
+    /// Overrides the etcd version that the files indicate.
     pub primary_version: Option<Version>,
-    /// For files that do not name their cluster.
+    /// For files that do not record their cluster id.
     pub primary_cluster: Option<ClusterId>,
     /// Also apply entries that may not have been committed.
     pub include_undetermined: bool,
@@ -69,7 +70,8 @@ pub struct ReplayOptions {
 const NAMESPACE: &str = ". If the watch went through grpc-proxy --namespace, DO NOT DO THAT: these \
                          files have the keys of all tenants. Continue without them";
 
-/// After an error the standby is at its checkpoint, and the same command continues from there.
+/// Runs a replay. After an error the standby is at its checkpoint, and the same command resumes
+/// from there.
 pub async fn run(
     standby: Etcd,
     options: ReplayOptions,
@@ -132,8 +134,8 @@ fn stopped() -> Fatal {
     Fatal::new(Exit::Failed, message)
 }
 
-/// Applies the entries after the replica's checkpoint. Describes the first entry beyond
-/// `--until-revision`, if there is one.
+/// Applies the entries after the replica's checkpoint. Returns a description of the first entry
+/// beyond `--until-revision`, if there is one.
 async fn apply_entries(
     source: ReplayFiles,
     replica: &mut Replica<Etcd>,

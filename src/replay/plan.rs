@@ -1,4 +1,5 @@
-//! Plans a replay from the files and the standby's checkpoint. IO.
+//! Plans a replay from the files and the standby's checkpoint: decides whether a database must be
+//! installed before entries are applied, and which one. IO.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +25,7 @@ pub(super) struct ReplayPlan {
 struct Installable<'a> {
     path: PathBuf,
     contents: Contents,
-    /// The directory that it is in.
+    /// The data directory that contains the database.
     dir: Option<&'a MemberDir>,
 }
 
@@ -44,7 +45,7 @@ impl ReplayPlan {
             check_history(&database, held)?;
             return Self::installing(source, &database, held);
         }
-        // Only a database can repair a standby that is between two states.
+        // Only a database can repair a standby whose installation was interrupted.
         let is_between = held.phase != Phase::Streaming;
         let is_usable = |database: &Installable<'_>| {
             let index = database.contents.raft.index;
@@ -106,10 +107,11 @@ impl ReplayPlan {
     }
 }
 
-/// The keys alone may not tell: a compaction hides that the database never had the standby's.
+/// Fails if the database may be from a restored primary. The keys alone may not reveal that: a
+/// compaction hides that the database never had the standby's keys.
 fn check_history(database: &Installable<'_>, held: &Checkpoint) -> Result<(), Fatal> {
     let Contents { raft, revision, .. } = &database.contents;
-    // Before 3.5 a database does not note every entry.
+    // Before etcd 3.5, a database does not record the index of every entry.
     let is_other = match raft.term {
         Some(_) => held.is_other_history(raft.index, *revision),
         None => held.is_disowned(),
@@ -182,7 +184,7 @@ fn check_until(held: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> 
 }
 
 impl ReplayFiles {
-    /// The newest database that does not go too far.
+    /// Returns the newest database, unless it is beyond `--until-index` or `--until-revision`.
     fn database(&self, options: &ReplayOptions) -> Result<Option<Installable<'_>>, Fatal> {
         let until = options.until_index.unwrap_or(RaftIndex(u64::MAX));
         let is_beyond = |contents: &Contents| {
@@ -214,7 +216,7 @@ impl ReplayFiles {
         };
         let contents = snapshot::read(&database.file);
         let contents = contents.map_err(|error| unreadable(&database.path, &error))?;
-        // The log may reach back further.
+        // If the database is too new, the log alone may still reach back far enough.
         Ok((!is_beyond(&contents)).then(|| Installable {
             path: database.path.clone(),
             contents,
@@ -222,7 +224,8 @@ impl ReplayFiles {
         }))
     }
 
-    /// True if the log goes on where the standby is; false if a database may help.
+    /// True if the log continues from the standby's checkpoint; false if a database is needed to
+    /// close the gap.
     fn reaches(&self, held: &Checkpoint) -> Result<bool, Fatal> {
         let saved = self.saved.as_ref();
         let has_nothing_newer = saved.is_none_or(|saved| saved.contents.raft.index <= held.index);
@@ -245,7 +248,7 @@ impl ReplayFiles {
         } = database;
         let index = contents.raft.index;
         let (voters, learners) = self.members_at(database, index)?;
-        // It may have gone away meanwhile, or be in use.
+        // The file may have been deleted or locked meanwhile.
         DbFile::open(path).map_err(RecoveryError::from)?;
         let mut dirs = dir.iter().copied().chain(self.dirs());
         let term = contents.raft.term;
@@ -267,7 +270,7 @@ impl ReplayFiles {
         })
     }
 
-    /// Voters and learners as of a database.
+    /// Returns the voters and learners at a database's index.
     fn members_at(
         &self,
         database: &Installable<'_>,

@@ -1,11 +1,11 @@
-//! Chooses the release whose rules apply to the entries. IO.
+//! Chooses the etcd version under whose rules a replay applies the entries. IO.
 
 use super::source::ReplayFiles;
 use crate::etcd::version::Version;
 use crate::exit::{Exit, Fatal};
 use crate::pipeline::resolve::Rules;
 
-/// The rules of the release that was given, or else that the files tell.
+/// Returns the rules of `--primary-version`, or else of the version that the files indicate.
 pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
     let version = match source.last_release() {
         Some(version) => version,
@@ -22,7 +22,7 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
     Rules::of(version).map_err(|error| Fatal::new(Exit::Usage, error))
 }
 
-/// Guesses the patch release: a cluster's own files record only the minor one.
+/// Guesses the patch version: a cluster's own files record only the minor version.
 fn likely(cluster: Option<&str>) -> Result<Version, Fatal> {
     let known = cluster
         .and_then(Version::parse)

@@ -1,4 +1,4 @@
-//! The report of a replay. Pure.
+//! The result of a replay, which the command prints as text or JSON. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +15,19 @@ pub struct ReplayReport {
     pub stream: String,
     #[serde(serialize_with = "as_text")]
     pub primary: ClusterId,
-    /// Where the standby was before; 0 for an empty one.
+    /// The standby's index before the replay; 0 for an empty standby.
     #[serde(rename = "from_index")]
     pub from: RaftIndex,
     /// The index of the database that was installed first.
     #[serde(rename = "installed_index")]
     pub installed: Option<RaftIndex>,
-    /// Where the standby is.
+    /// The standby's index after the replay.
     #[serde(rename = "to_index")]
     pub to: RaftIndex,
-    /// Term of the entry there.
+    /// The term of the entry at `to`.
     #[serde(rename = "to_term")]
     pub term: Term,
-    /// The primary's revision there.
+    /// The primary's revision at `to`.
     pub revision: Revision,
     /// Entries by kind.
     #[serde(rename = "entries")]
@@ -42,12 +42,12 @@ pub struct ReplayReport {
     pub seconds: f64,
 }
 
-/// The end of one member's log.
+/// The undetermined entries at the end of one member's log.
 #[derive(Clone, Debug, Serialize)]
 pub struct Tail {
     #[serde(serialize_with = "as_text")]
     pub member: MemberId,
-    /// True if it was applied on request.
+    /// True if the entries were applied on request.
     #[serde(rename = "applied")]
     pub is_taken: bool,
     pub count: u64,
@@ -62,7 +62,7 @@ pub struct TailEntry {
     pub index: RaftIndex,
     pub term: Term,
     pub kind: &'static str,
-    /// The keys that it may change.
+    /// The keys that the entry may change.
     pub keys: Vec<String>,
 }
 

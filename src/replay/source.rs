@@ -1,4 +1,5 @@
-//! The files that a stream comes from. IO.
+//! Opens and validates the input of a replay (data directories, captured logs, a saved snapshot),
+//! and provides its entries. IO.
 
 use std::path::{Path, PathBuf};
 
@@ -12,15 +13,15 @@ use crate::pipeline::CommittedEntry;
 use crate::replay::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
 use crate::snapshot::{self, Contents, DbFile};
 
-/// Files of one primary.
+/// The input files of a replay, all from one primary.
 #[derive(Debug)]
 pub(super) struct ReplayFiles {
     pub(super) recovery: Option<Recovery>,
     pub(super) saved: Option<Saved>,
-    /// Overrides the release in the files.
+    /// Overrides the etcd version in the files.
     given_release: Option<Version>,
     tails: Vec<Undetermined>,
-    /// The member whose tail is applied.
+    /// The member whose undetermined entries are applied.
     taken: Option<MemberId>,
 }
 
@@ -31,7 +32,7 @@ pub(super) struct Saved {
 }
 
 impl ReplayFiles {
-    /// Opens and checks everything.
+    /// Opens and validates all files.
     pub(super) fn open(options: &ReplayOptions) -> Result<Self, Fatal> {
         let (saved, dirs) = match &options.from {
             ReplayFrom::DataDirs(paths) => (None, paths.as_slice()),
@@ -76,7 +77,7 @@ impl ReplayFiles {
         }
     }
 
-    /// The entries that count after a checkpoint; none if the standby holds more.
+    /// Returns the committed entries after a checkpoint; none if the standby is ahead of the files.
     pub(super) fn entries(
         &self,
         checkpoint: &Checkpoint,
@@ -94,13 +95,13 @@ impl ReplayFiles {
         Ok(entries.map(|entry| entry.map_err(Fatal::from)))
     }
 
-    /// The release that applied an entry, if it was given or captured.
+    /// The etcd version that applied an entry, if it was specified or captured.
     pub(super) fn release_of(&self, index: RaftIndex) -> Option<Version> {
         let captured = || self.recovery.as_ref()?.release_of(index);
         self.given_release.or_else(captured)
     }
 
-    /// The last release that was given or captured.
+    /// The etcd version of the last entry, if it was specified or captured.
     pub(super) fn last_release(&self) -> Option<Version> {
         self.release_of(RaftIndex(u64::MAX))
     }
@@ -110,7 +111,8 @@ impl ReplayFiles {
         self.recovery.as_ref().map_or(&[], Recovery::dirs)
     }
 
-    /// The release that all members had at least, as far as a database tells.
+    /// The cluster version that the newest database records: the lowest minor version among the
+    /// members.
     pub(super) fn cluster_version(&self) -> Result<Option<String>, Fatal> {
         if let Some(saved) = &self.saved {
             return Ok(saved.contents.cluster.version.clone());
@@ -125,8 +127,8 @@ impl ReplayFiles {
         Ok(cluster.version)
     }
 
-    /// Makes sure that a saved snapshot is not older than the members that wrote the log. A later
-    /// check is that of the term; up to 3.4 a database has none.
+    /// Checks that a saved snapshot knows the member that wrote the log. Needed only up to etcd
+    /// 3.4: later databases record a term, which is checked instead.
     fn check_origin(&self) -> Result<(), Fatal> {
         let (Some(saved), Some(recovery)) = (&self.saved, &self.recovery) else {
             return Ok(());
@@ -194,7 +196,7 @@ impl Saved {
     }
 }
 
-/// Fails unless each folder is the data directory of a stopped member.
+/// Fails unless each path is the data directory of a stopped member.
 pub fn check_data_dirs(dirs: &[PathBuf]) -> Result<(), Fatal> {
     for dir in dirs {
         MemberDir::open(dir)?;

@@ -1,16 +1,17 @@
-//! Says in the log when the standby comes in sync, and when it no longer is.
+//! Logs when the standby becomes in sync, and when it falls out of sync. The status server's
+//! sampling task calls it.
 
 use std::time::{Duration, Instant};
 
 use super::page::Page;
 
-/// A shorter lapse is not worth a log line.
+/// Being out of sync for a shorter time is not logged.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Announced {
     in_sync: bool,
-    /// Since when it is not true any longer.
+    /// When the standby fell out of sync.
     lost: Option<Instant>,
 }
 
@@ -21,7 +22,7 @@ enum News {
 }
 
 impl Announced {
-    /// Takes a look, to be called once a second.
+    /// Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
         match self.news(now, page) {
             None => {}
@@ -40,7 +41,7 @@ impl Announced {
 
     fn news(&mut self, now: Instant, page: &Page) -> Option<News> {
         if page.phase == "waiting" || page.halted.is_some() || page.promotion.is_some() {
-            // Another replica's affair, or said already.
+            // Logged elsewhere: by the active instance, or by the halt or promotion itself.
             *self = Self::default();
             return None;
         }
@@ -65,7 +66,7 @@ mod tests {
     use crate::status::{Board, Phase};
 
     #[test]
-    fn only_what_lasts_is_said() {
+    fn brief_losses_of_sync_are_not_logged() {
         let start = Instant::now();
         let board = Board::new("test", String::new(), Vec::new());
         board.phase.send_replace(Phase::Streaming);

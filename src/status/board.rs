@@ -1,4 +1,5 @@
-//! Where the tasks publish their status, and where the status page reads it.
+//! The shared status of an instance. Tasks publish to its watch channels, and the status page is
+//! built from their latest values.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,9 +24,9 @@ use crate::tls::Tls;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Another replica has the lock; which one.
+    /// Another instance holds the lock; the message says which.
     Waiting(Message),
-    /// Looking for itself in the primary's membership; with the reason for waiting.
+    /// Looking for this instance in the primary's member list; with the reason for waiting.
     Joining(Message),
     /// Loading the standby's state; with the reason for waiting.
     Contacting(Message),
@@ -33,7 +34,7 @@ pub enum Phase {
     /// Installing a snapshot, or waiting for one; with the reason for waiting.
     Installing(Option<Message>),
     Halted(Halt),
-    /// A promotion has ended replication, and the standby is not open for clients yet.
+    /// A promotion has ended replication, but the standby does not accept clients yet.
     Promoting,
     Promoted,
 }
@@ -41,48 +42,49 @@ pub enum Phase {
 #[derive(Clone, Debug)]
 pub struct Joined {
     pub primary: ClusterId,
-    /// We, in the primary.
+    /// The learner's member id in the primary.
     pub member: MemberId,
     /// The transport, for its counters.
     pub transport: Transport,
 }
 
-/// One place for everything; each field has one writer.
+/// All status of an instance. Each field has a single writer.
 #[derive(Debug)]
 pub struct Board {
     pub stream: String,
-    /// Which keys it replicates, as options say it.
+    /// The replicated keys, written as command-line options.
     pub scope: String,
-    /// The peer URL of this process.
+    /// This instance's peer URL.
     pub url: String,
-    /// The options for the commands that its messages suggest.
+    /// Connection options to add to the commands that status messages suggest.
     pub connections: Connections,
-    /// The TLS configuration of its links.
+    /// The TLS configuration of each connection that uses TLS.
     pub protected: Vec<Tls>,
-    /// Set if the standby gets ordered writes.
+    /// Set if ordered writes are sent through the standby's peer port.
     pub peer_port: Option<PeerPort>,
     pub events: Events,
-    /// How often all keys of the standby are to be checked, if ever.
+    /// The interval between checks of all keys in the standby, if enabled.
     pub check_every: Option<Duration>,
     pub started: Instant,
     pub phase: watch::Sender<Phase>,
-    /// Why this replica could not take over from the one that writes, if the primary says so.
+    /// Why this passive instance could not take over from the active one, if the primary reports a
+    /// reason.
     pub barred: watch::Sender<Option<Message>>,
-    /// Who takes part, as soon as it is known.
+    /// The primary's cluster id and the learner's member id, once known.
     pub joined: watch::Sender<Option<Joined>>,
-    /// The standby, once it was asked.
+    /// The standby's cluster id, once known.
     pub standby: watch::Sender<Option<ClusterId>>,
     pub source_name: &'static str,
-    /// The report of any source but the learner.
+    /// The status of a source other than raft.
     pub source: watch::Sender<SourceView>,
     pub learner: watch::Sender<learner::LearnerView>,
     pub replica: replica::Shown,
-    /// Whether the primary's revisions are those of the standby; none if its client URLs are not
-    /// known.
+    /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
+    /// client URLs are unknown, or its status is denied.
     pub proof: watch::Sender<Option<Proof>>,
     /// Client URLs from the primary's member list, if the configured ones are outdated.
     pub discovered_endpoints: watch::Sender<Vec<String>>,
-    /// The guard of the old primary.
+    /// The status of the guard of the old primary.
     pub promotion: watch::Sender<PromotionPage>,
     /// How many keys are in scope.
     pub(super) scope_keys: watch::Sender<KeysPage>,
@@ -118,7 +120,7 @@ impl Board {
         }
     }
 
-    /// Notes how far the primary is now, to be called once a second.
+    /// Samples the primary's progress for the write rate. Must be called once a second.
     pub fn sample(&self, now: Instant) {
         let joined = self.joined.borrow().clone();
         let bytes = joined.map_or(0, |joined| {
@@ -134,7 +136,7 @@ impl Board {
         self.pace().note(sample);
     }
 
-    /// When the primary was last heard, by any source.
+    /// The time of the last contact with the primary, for any source.
     #[must_use]
     pub fn last_heard(&self) -> Option<Instant> {
         let learner = self.learner.borrow().last_heard;
@@ -142,11 +144,12 @@ impl Board {
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
-        // Its holders only assigned fields.
+        // A panic under this lock cannot leave the data inconsistent.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How far the primary's log is committed, by the leader's word and its members' own.
+    /// The primary's commit index: the highest that the leader has sent or a member has reported at
+    /// its client URL.
     #[must_use]
     pub fn committed(&self) -> u64 {
         let proof = self.proof.borrow();

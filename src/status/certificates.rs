@@ -1,4 +1,5 @@
-//! The status of the certificates of each protected link.
+//! The section of the status page on TLS: verification and certificate expiry for each kind of
+//! connection.
 
 use std::time::SystemTime;
 
@@ -10,11 +11,11 @@ use crate::tls::Tls;
 pub struct CertificatesPage {
     /// `peer`, `standby`, `primary` or `status`.
     pub link: String,
-    /// False if the other end is not verified.
+    /// False if the other side's certificate is not verified.
     pub is_verified: bool,
-    /// When the first of its certificates expires, in seconds since 1970.
+    /// The earliest expiry of the connection's certificates, in seconds since the Unix epoch.
     pub expires: Option<u64>,
-    /// The action that an operator must take on them.
+    /// The action that an operator must take on the certificates.
     pub alarm: Option<String>,
 }
 

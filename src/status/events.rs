@@ -1,4 +1,5 @@
-//! The latest events: log records at level info and above. IO only for the time.
+//! A `tracing` layer that keeps etcd-syncer's latest log records of level info and above, for the
+//! status page. Its only IO is reading the clock.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -10,7 +11,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// The latest events; clones share them.
+/// The latest events. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Events(Arc<Mutex<VecDeque<Happened>>>);
 
@@ -25,23 +26,23 @@ struct Happened {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventPage {
-    /// When it happened last, such as `2026-01-31T03:12:09Z`.
+    /// The time of the last occurrence, such as `2026-01-31T03:12:09Z`.
     pub time: String,
     pub seconds_ago: f64,
     /// `info`, `warn` or `error`.
     pub level: String,
     pub text: String,
-    /// How often in a row.
+    /// The number of consecutive occurrences.
     pub times: u32,
 }
 
-/// A kilobyte each at most.
+/// With `TEXT_CHARS_MAX`, an event takes about a kilobyte at most.
 const EVENTS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 1_000;
 
 impl Events {
     fn held(&self) -> MutexGuard<'_, VecDeque<Happened>> {
-        // Its holders only added or removed whole events.
+        // Code under this lock only adds or removes whole events.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -64,7 +65,7 @@ impl Events {
         events.truncate(EVENTS_MAX);
     }
 
-    /// The latest first.
+    /// Returns the events, newest first.
     pub(super) fn shown(&self, now: Instant) -> Vec<EventPage> {
         let events = self.held();
         let shown = events.iter().map(|event| EventPage {
@@ -94,7 +95,7 @@ impl<S: Subscriber> Layer<S> for Events {
     }
 }
 
-/// A line of the log: the message, and then its fields.
+/// A log line: the message, followed by its fields.
 #[derive(Default)]
 struct Line {
     message: String,
@@ -107,7 +108,7 @@ impl Visit for Line {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // A String takes everything.
+        // Writing to a `String` cannot fail.
         let _ = if field.name() == "message" {
             write!(self.message, "{value:?}")
         } else {
@@ -122,7 +123,7 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt as _;
 
     #[test]
-    fn events_are_what_the_log_says_with_the_latest_first() {
+    fn log_records_become_events_newest_first() {
         let events = Events::default();
         let log = tracing_subscriber::registry().with(events.clone());
         tracing::subscriber::with_default(log, || {

@@ -1,11 +1,11 @@
-//! The table of metrics: name, help, and the path of the value in the status page.
-//! `deploy/guide/metrics.md` lists the same. Pure.
+//! The table of Prometheus metrics: the name and help of each, and how its value is read from the
+//! status page. `deploy/guide/metrics.md` must list the same metrics. Pure.
 
 use super::family::Samples::{Computed, Path, Paths, Series};
 use super::family::{Family, metric};
 use super::page::Page;
 
-/// Whether the standby follows the primary, and how far it is behind.
+/// Whether the standby is in sync, and its lag.
 pub(super) const SYNC: &[Family] = &[
     metric(
         "in_sync",
@@ -296,7 +296,7 @@ pub(super) const CLUSTERS: &[Family] = &[
     ),
 ];
 
-/// The latest snapshot of the primary, from its first byte to its last key. 0 before the first one.
+/// Transfer and installation of the primary's latest snapshot. All 0 before the first snapshot.
 pub(super) const SNAPSHOT: &[Family] = &[
     metric(
         "snapshot_index",
@@ -382,7 +382,7 @@ pub(super) const CHECKS: &[Family] = &[
     ),
 ];
 
-/// Names of things; the value is always 1.
+/// Info metrics: the labels carry the information, and the value is always 1.
 pub(super) const INFO: &[Family] = &[
     metric(
         "build_info",
@@ -416,7 +416,7 @@ pub(super) const INFO: &[Family] = &[
     ),
 ];
 
-/// All of them, under the headings of the guide.
+/// All metrics, under their headings in the guide.
 pub(super) const ALL: &[(&str, &[Family])] = &[
     ("In sync or not", SYNC),
     ("The way of the entries", LOG),
@@ -441,7 +441,7 @@ const PHASES: [&str; 8] = [
     "promoted",
 ];
 
-/// A time in seconds since 1970, from an age; 0 for never.
+/// Converts an age to seconds since the Unix epoch; 0 for never.
 fn at(page: &Page, seconds_ago: Option<f64>) -> f64 {
     seconds_ago.map_or(0.0, |ago| page.unix_time - ago)
 }

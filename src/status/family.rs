@@ -1,7 +1,7 @@
-//! A row of the table of metrics. Pure.
+//! Defines one row of the metrics table, and reads its samples from the status page. Pure.
 //!
-//! A path is a JSON pointer into the status page. A flag reads as 0 or 1, a list as its length, a
-//! text as 1, and null, at the path or above it, as 0.
+//! A path is a JSON pointer into the status page. A boolean reads as 0 or 1, an array as its
+//! length, and a string or object as 1. Null, at the path or above it, reads as 0.
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use super::page::Page;
 /// A metric. It is a counter if its name ends in `_total`, and a gauge otherwise.
 #[derive(Debug)]
 pub(super) struct Family {
-    /// Without `etcd_syncer_`.
+    /// Without the prefix `etcd_syncer_`.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     pub(super) samples: Samples,

@@ -1,4 +1,5 @@
-//! The last hour, for the charts of the web page. Pure; times are arguments.
+//! Records lag, sync state and write rate for the last hour, for the charts of the web page
+//! (`/history`). Pure; times are arguments.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,30 +12,30 @@ use super::page::Page;
 const EVERY: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 360;
 
-/// Points of the last hour, and the one that is still open.
+/// The points of the last hour, and the point that is still being accumulated.
 #[derive(Debug, Default)]
 pub(super) struct ChartHistory {
     points: VecDeque<Point>,
     open: Option<(Instant, Point)>,
-    /// The primary's revision that the standby had reached at the last look.
+    /// The replicated revision of the primary at the last sample.
     revision: Option<i64>,
 }
 
-/// The worst of its seconds.
+/// Aggregates the samples of one interval: the worst lag and sync state, and the sum of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Point {
-    /// None if it was unknown at any time.
+    /// `None` if the lag was unknown in any sample.
     lag_seconds: Option<f64>,
-    /// None if that is another replica's affair.
+    /// `None` if this instance was passive.
     is_in_sync: Option<bool>,
-    /// None unless entries were followed all the time.
+    /// `None` unless the phase was `streaming` in every sample.
     writes: Option<i64>,
 }
 
-/// The same by kind, oldest first.
+/// The points as one array per series, oldest first.
 #[derive(Debug, Serialize)]
 pub(super) struct HistoryPage {
-    /// When the last point ended, in seconds since 1970.
+    /// When the last point ended, in seconds since the Unix epoch.
     until: f64,
     interval_seconds: u64,
     points_max: usize,
@@ -59,7 +60,7 @@ impl Point {
 }
 
 impl ChartHistory {
-    /// Takes a look, to be called once a second.
+    /// Adds a sample. Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
         let is_following = page.phase == "streaming";
         let revision = is_following.then_some(page.revision.primary);
@@ -67,7 +68,7 @@ impl ChartHistory {
         let point = Point {
             lag_seconds: page.known_lag().map(|lag| lag.seconds),
             is_in_sync: (page.phase != "waiting").then_some(page.not_in_sync.is_none()),
-            // The jump in revisions from an installation is not the pace of the primary.
+            // The revision jump caused by an installation must not count as writes on the primary.
             writes: revision
                 .zip(before)
                 .map(|(revision, before)| (revision - before).max(0)),
@@ -81,7 +82,7 @@ impl ChartHistory {
             self.open = Some((begun, open.and(point)));
             return;
         }
-        // A process that was stopped meanwhile knows nothing of that time.
+        // Fill in empty points for the time in which the process was suspended.
         let missed = usize::try_from(passed - 1).unwrap_or(POINTS_MAX);
         self.points.push_back(open);
         let missed = std::iter::repeat_n(Point::default(), missed.min(POINTS_MAX));
@@ -92,7 +93,7 @@ impl ChartHistory {
         self.open = Some((begun + passed, point));
     }
 
-    /// `unix_time`: now, in seconds since 1970.
+    /// `unix_time` is the current time in seconds since the Unix epoch.
     pub(super) fn page(&self, now: Instant, unix_time: f64) -> HistoryPage {
         let open = self.open.as_ref();
         let open = open.map_or(Duration::ZERO, |(begun, _)| {
@@ -121,7 +122,7 @@ mod tests {
     use crate::status::{Board, Phase};
 
     #[test]
-    fn an_hour_is_kept_and_the_worst_of_ten_seconds() {
+    fn history_keeps_an_hour_of_the_worst_values_per_ten_seconds() {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
         let board = Board::new("test", String::new(), Vec::new());

@@ -1,7 +1,8 @@
-//! Counts the keys in scope on both sides, as a scope that matches none is in sync, too. IO.
+//! Counts the keys in scope in both clusters, to warn about a scope that matches no key and would
+//! still be reported as in sync. IO.
 //!
-//! A cluster counts them itself, and walks over each for that: so it is asked no more often than
-//! Kubernetes' API servers ask, but for a count that is zero and costs nothing.
+//! etcd visits every key to count it. Counts are therefore requested no more often than Kubernetes
+//! API servers request them, unless the count is zero and costs nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,17 @@ use crate::pipeline::scope::Scope;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage {
-    /// None where --primary-endpoints is missing, or no member answers there.
+    /// `None` if `--primary-endpoints` is not set, or no member responds there.
     pub primary: Option<u64>,
     pub standby: Option<u64>,
 }
 
 const COUNT_EVERY: Duration = Duration::from_secs(60);
-/// The same while there is none, or no answer.
+/// The interval while the standby has no keys in scope, or does not respond.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 impl KeysPage {
-    /// Without a count of zero that was made before the first key in scope came.
+    /// Drops a stale count of zero, taken before the first key in scope was replicated.
     #[must_use]
     pub(super) fn after(self, has_keys: bool) -> Self {
         let known = |count: Option<u64>| count.filter(|keys| *keys > 0 || !has_keys);
@@ -37,7 +38,7 @@ impl KeysPage {
         }
     }
 
-    /// True if nothing is replicated, as far as can be told.
+    /// True if the scope matches no key, as far as is known.
     #[must_use]
     pub fn is_of_nothing(self) -> bool {
         self.standby == Some(0) && self.primary.unwrap_or_default() == 0
@@ -45,7 +46,7 @@ impl KeysPage {
 }
 
 impl Page {
-    /// Whether the standby follows the primary, and whether that means anything.
+    /// The sentence of `sync`, with a warning if the scope matches no key.
     #[must_use]
     pub fn sync_of_keys(&self) -> String {
         let said = self.sync();
@@ -67,7 +68,7 @@ impl Page {
     }
 }
 
-/// Counts until the process ends. `primary` is none if its client URLs are not known.
+/// Counts periodically until the process exits. `primary` is `None` if its client URLs are unknown.
 pub async fn count_keys(
     board: Arc<Board>,
     scope: Arc<Scope>,
@@ -87,7 +88,7 @@ pub async fn count_keys(
     }
 }
 
-/// The keys of a cluster in these ranges, if it says.
+/// Counts a cluster's keys in these ranges. Returns `None` on an error.
 async fn keys(cluster: Option<&Cluster>, ranges: &[KeyRange]) -> Option<u64> {
     let cluster = cluster?;
     let counted = cluster.count(ranges).await;
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_from_before_the_first_key_is_none() {
+    fn a_stale_count_of_zero_is_dropped() {
         let none = KeysPage {
             primary: None,
             standby: Some(0),
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scope_is_of_nothing_if_no_side_has_a_key() {
+    fn a_scope_is_empty_if_neither_cluster_has_a_key() {
         for (primary, standby, expected) in [
             (Some(0), Some(0), true),
             (None, Some(0), true),

@@ -1,37 +1,37 @@
-//! The field `leases` of `/status`, from the time when a standby had leases before its promotion.
-//! Scripts read it. Pure.
+//! The legacy field `leases` of `/status`, kept for scripts. It dates from releases in which the
+//! standby had leases before its promotion. Pure.
 
 use serde::{Deserialize, Serialize};
 
 use super::page::Page;
 
-/// The primary's leases, which a standby holds in its ledger until it is promoted.
+/// The primary's leases, which the standby keeps only in its ledger until it is promoted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LeasesPage {
-    /// Leases whose keys the standby keeps as long as the primary does.
+    /// The number of leases in the primary.
     pub held: usize,
-    /// Leases that are still to be ended there: none, as it has none.
+    /// Leases still to be revoked in the standby: always 0.
     pub ending: usize,
-    /// Leases whose keys were not compared yet: none.
+    /// Leases whose keys are not yet compared: always 0.
     pub unseen: usize,
-    /// Leases of the primary that began since the process follows it.
+    /// Leases granted in the primary since this instance started replicating.
     pub granted: u64,
-    /// Leases of the primary that ended since then.
+    /// Leases revoked or expired in the primary since then.
     pub revoked: u64,
-    /// Keep-alives: none is needed.
+    /// Keepalives sent to the standby: always 0.
     pub renewed: u64,
-    /// Leases that the standby lost: none can be.
+    /// Leases that the standby lost: always 0.
     pub lost: u64,
-    /// Those of them that were made again.
+    /// Lost leases that were granted again: always 0.
     pub restored: u64,
-    /// The standby's revision at which its history was given up last, 0 for none.
+    /// The revision at which the standby was last compacted; 0 for never.
     pub compacted: i64,
-    /// Why leases have to wait: they never do.
+    /// Why lease operations are delayed: always `None`.
     pub trouble: Option<String>,
 }
 
 impl LeasesPage {
-    /// The same figures as elsewhere on the page.
+    /// Derives the figures from other fields of the page.
     pub(super) fn of(page: &Page) -> Self {
         let changed = |kind| page.entries.get(kind).map_or(0, |tally| tally.with_effect);
         Self {

@@ -1,4 +1,5 @@
-//! Asks the primary's members how many entries they keep when they cut their logs. IO.
+//! Polls how many raft entries the primary's members retain when they compact their logs. The
+//! status page computes the headroom from that. IO.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,13 +9,13 @@ use super::board::Board;
 use crate::client::Cluster;
 use crate::peer::flags::Flags;
 
-/// The flag changes when a member is restarted.
+/// The flag can change when a member is restarted.
 const ASK_EVERY: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Notes the lowest figure, as any member may become the leader, until the process ends.
+/// Records the lowest value, as any member may become the leader. Runs until the process exits.
 pub async fn watch_log_kept(board: Arc<Board>, primary: Cluster) {
-    // A member that is down counts with its last answer.
+    // A member that is down keeps its last reported value.
     let mut kept = BTreeMap::new();
     loop {
         for endpoint in primary.endpoints() {

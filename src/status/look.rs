@@ -1,5 +1,5 @@
-//! Takes one look at the board: the status page, with times turned into ages. Pure but for the
-//! clock of the system.
+//! Builds the status page from the board's current values, converting times to ages. Its only IO is
+//! reading the system clock.
 
 use std::time::{Instant, SystemTime};
 
@@ -53,7 +53,7 @@ impl RevisionPage {
             primary: view.primary_revision.0,
             primary_compact: view.compact_revision.0,
             standby: view.standby_revision,
-            // One that holds nothing of the primary yet has no revision in common with it.
+            // A standby that has replicated nothing yet has no revision in common with the primary.
             is_aligned: view.is_aligned && view.durable > RaftIndex(0),
             strayed_keys: view.strayed,
             merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
@@ -133,7 +133,7 @@ impl Page {
         page
     }
 
-    /// Draws the conclusions from the figures.
+    /// Derives readiness, sync state, lag and potential loss from the raw figures.
     fn conclude(
         &mut self,
         board: &Board,
@@ -166,7 +166,8 @@ impl Page {
         let missing = board.committed().saturating_sub(self.raft.covered);
         let ages = [learner.behind_since, learner.following_since].map(age_now);
         self.judge(proof, missing, ages);
-        // A standby that takes nothing keeps us silent, and a leader then says little.
+        // While the standby rejects writes, the learner stops responding, so the leader's commit
+        // index is not kept up to date here.
         let is_heard = self.known_lag().is_some() && self.standby_trouble.is_none();
         let is_told = self.raft.primary_index.is_some() || is_heard;
         let since = learner.behind_since.or(learner.last_heard);
@@ -209,13 +210,13 @@ fn age(at: Instant, now: Instant) -> f64 {
     now.saturating_duration_since(at).as_secs_f64()
 }
 
-/// Seconds since 1970.
+/// Seconds since the Unix epoch.
 pub(super) fn since_1970(time: SystemTime) -> f64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH);
     since.unwrap_or_default().as_secs_f64()
 }
 
-/// The phase's name, why it waits, and why it halted.
+/// Splits a phase into its name, the reason for waiting, and the reason for halting.
 fn parts(phase: Phase) -> (&'static str, Option<Message>, Option<HaltedPage>) {
     match phase {
         Phase::Waiting(what) => ("waiting", Some(what), None),
@@ -253,7 +254,8 @@ fn raft(
         leader_commit: learner.leader_commit.0,
         applied: apply.resolved.0.max(apply.durable.0),
         durable,
-        // Entries that only wait for the next revision are not missed by any client.
+        // Buffered entries that only wait for the next revision do not count as lag: no client
+        // would miss them.
         covered: durable.max(board.replica.covered.borrow().0),
         acknowledged: learner.acknowledged.0,
         term: learner.term.0,

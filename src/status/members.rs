@@ -1,4 +1,5 @@
-//! The part of the page about the primary's members. Pure.
+//! The section of the status page that lists the primary's members and the learner's connections to
+//! them. Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,16 +10,16 @@ use crate::etcd::ids::MemberId;
 pub struct MemberPage {
     /// In hexadecimal.
     pub id: String,
-    /// Empty for learners like us.
+    /// Empty for etcd-syncer's learner, which publishes no name.
     pub name: String,
     pub peer_urls: Vec<String>,
     pub is_learner: bool,
     pub is_leader: bool,
-    /// Whether it is this process, or another replica of it.
+    /// True for the learner of this stream, which all of its instances share.
     pub is_us: bool,
-    /// Whether it has connected to us.
+    /// The member has connected to this instance.
     pub reaches_us: bool,
-    /// Whether we have connected to it.
+    /// This instance has connected to the member.
     pub is_reached: bool,
 }
 

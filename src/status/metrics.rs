@@ -1,5 +1,5 @@
-//! Serves the status page as Prometheus metrics. They are set at each scrape, except for the
-//! batch histograms, which the replica fills.
+//! Exports the status page as Prometheus metrics for `/metrics`. The values are set at each scrape,
+//! except for the batch histograms, which the replica fills.
 
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
@@ -12,7 +12,7 @@ use super::page::Page;
 #[derive(Debug)]
 pub(super) struct Metrics {
     registry: Registry,
-    /// Apart, as an older name may be in use with other labels.
+    /// A separate registry, because a legacy name may also be in use with other labels.
     older: Registry,
     families: Vec<(&'static Family, Values)>,
 }
@@ -81,7 +81,8 @@ impl Metrics {
         let json = serde_json::json!(page);
         for (family, values) in &self.families {
             let samples = family.read(page, &json);
-            // The reset drops stale labels. Counters never fall, as the page holds running totals.
+            // The reset drops stale labels. Counters never decrease, as the page has running
+            // totals.
             match values {
                 Values::Gauge(gauge) => {
                     gauge.reset();
@@ -116,7 +117,7 @@ mod tests {
 
     const GUIDE: &str = include_str!("../../deploy/guide/metrics.md");
 
-    /// The tables of the guide, as they follow from the code.
+    /// Generates the guide's tables from the metric definitions.
     fn tables(all: &[(&str, &[Family])]) -> String {
         let mut text = String::new();
         for (title, families) in all {
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_lists_what_is_served() {
+    fn the_guide_lists_every_metric() {
         for all in [families::ALL, &[("Older names", older::ALL)]] {
             let tables = tables(all);
             assert!(
@@ -150,7 +151,7 @@ mod tests {
         crate::replica::Metrics::register(&registry).unwrap();
         let metrics = Metrics::register(registry).unwrap();
         let families = metrics.families.iter().map(|(family, _)| full(family.name));
-        // The others have no values yet.
+        // The vectors have no samples yet, so this gathers only the replica's histograms.
         let histograms = metrics.registry.gather();
         let histograms = histograms.iter().map(|it| it.name().to_owned());
         let histograms = histograms.filter(|name| name.starts_with("etcd_syncer"));
@@ -162,7 +163,7 @@ mod tests {
         assert_eq!(served, listed);
     }
 
-    /// A page with every optional part that a path leads through.
+    /// A page with every optional section that a metric's path refers to.
     fn full_page() -> Page {
         let mut json = json!(crate::status::released_tests::page());
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});

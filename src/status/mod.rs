@@ -1,15 +1,16 @@
-//! Serves the status of the process: routes for people, scrapers and probes, on a thread of their
-//! own, so that they answer when everything else is stuck.
+//! The HTTP status server, for operators, Prometheus and health probes. It runs on its own thread,
+//! so that it responds even when replication is stuck. This directory contains the board that tasks
+//! publish to, the sections of the status page, the health rules, the metrics and the web page.
 //!
-//! | path | answer |
+//! | path | response |
 //! | --- | --- |
-//! | `/` | a page for people, which asks for the next two |
-//! | `/status` | everything, as JSON ([`Page`]) |
-//! | `/history` | lag and pace of the last hour, as JSON |
-//! | `/metrics` | the same figures for Prometheus |
+//! | `/` | a web page, which fetches the next two |
+//! | `/status` | the full status, as JSON ([`Page`]) |
+//! | `/history` | lag and write rate of the last hour, as JSON |
+//! | `/metrics` | the figures of `/status` for Prometheus |
 //! | `/healthz` | 200 while the process runs |
-//! | `/readyz` | 200 while it follows the primary, could take over, or is promoted; else 503 |
-//! | `/insync` | 200 while it is proven that the standby follows the primary, else 503 and why |
+//! | `/readyz` | 200 while the instance replicates, could take over, or is promoted; else 503 |
+//! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
 mod announced;
 mod board;

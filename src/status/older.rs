@@ -1,10 +1,10 @@
-//! Metrics by the names of earlier releases, for dashboards and alerts that use them. The values
-//! are those of their successors. Pure.
+//! Metrics under the names of earlier releases, for dashboards and alerts that still use them. Each
+//! has the value of its successor. Pure.
 
 use super::family::Samples::{Computed, Path, Paths};
 use super::family::{Family, metric};
 
-/// A metric that is renamed keeps its former name here.
+/// When a metric is renamed, its former name is added here.
 pub(super) const ALL: &[Family] = &[
     metric(
         "raft_index",
@@ -134,7 +134,7 @@ pub(super) const ALL: &[Family] = &[
         "Older name of promoted_to_voter.",
         Path("/is_voter"),
     ),
-    // The name is in use without a label, too.
+    // The current metric of this name has no label.
     metric(
         "standby_users",
         "With the label, older name of standby_users and standby_users_without_password.",
@@ -159,7 +159,7 @@ pub(super) const ALL: &[Family] = &[
     ),
 ];
 
-/// Histograms: the older name, and the successor that is copied.
+/// Pairs of a histogram's legacy name and the successor from which it is copied.
 pub(super) const HISTOGRAMS: &[(&str, &str)] = &[
     ("standby_txn_seconds", "batch_duration_seconds"),
     ("batch_ops", "batch_operations"),

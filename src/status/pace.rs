@@ -1,35 +1,36 @@
-//! How fast the primary writes. Pure; times are arguments.
+//! Estimates the primary's write rate and average entry size, for the headroom and the potential
+//! loss on the status page. Pure; times are arguments.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Remembers the last minute.
+/// The samples of the last minute.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     samples: VecDeque<Sample>,
-    /// By the latest entries that were received.
+    /// The average size of the most recently received entries.
     entry_bytes: Option<u64>,
-    /// The entries that its members keep, once they have said so.
+    /// How many entries the primary's members retain after compacting their logs, once known.
     pub(super) log_kept: Option<u64>,
 }
 
-/// How far everything was at one moment.
+/// The primary's and the learner's progress at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
     /// The primary's commit index.
     pub(super) committed: u64,
-    /// The last index received, and the bytes that entries took so far.
+    /// The last index received. `received_bytes` is the total size of the entries so far.
     pub(super) received: u64,
     pub(super) received_bytes: u64,
 }
 
 const WINDOW: Duration = Duration::from_secs(60);
-/// A rate is known after that.
+/// The samples must span this long before a rate is reported.
 const SPAN_MIN: Duration = Duration::from_secs(2);
 
 impl Pace {
-    /// Takes one sample a second or so; those in which nothing is known yet say nothing.
+    /// Adds a sample, about once a second. Samples without a commit index are ignored.
     pub(super) fn note(&mut self, sample: Sample) {
         let is_before = |last: &Sample| {
             sample.committed < last.committed
@@ -37,7 +38,7 @@ impl Pace {
                 || sample.received_bytes < last.received_bytes
         };
         if self.samples.back().is_some_and(is_before) {
-            // Another stream, another process at the other end, or another history.
+            // A counter went backwards: the stream, the peer or the primary's history has changed.
             self.samples.clear();
         }
         if sample.committed == 0 {
@@ -56,7 +57,7 @@ impl Pace {
         }
     }
 
-    /// Entries that the primary commits, by the last minute.
+    /// The primary's commit rate over the last minute.
     pub(super) fn entries_per_second(&self) -> Option<f64> {
         let (first, last) = (self.samples.front()?, self.samples.back()?);
         let span = last.at.saturating_duration_since(first.at);
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_those_of_the_last_minute() {
+    fn rates_cover_the_last_minute() {
         let start = Instant::now();
         let mut pace = Pace::default();
         let mut note = |second, committed, received| {

@@ -1,4 +1,5 @@
-//! The figures that the status page shows, as JSON has them. Pure.
+//! The JSON schema of `/status`, which the `status` command, the web page and the metrics all read.
+//! Pure.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +24,9 @@ pub struct Page {
     pub stream: String,
     #[serde(default)]
     pub source: SourcePage,
-    /// Which keys it replicates and how they are named in the standby, as options say it.
+    /// The replicated keys and their names in the standby, written as command-line options.
     pub scope: String,
-    /// How many keys that is on each side.
+    /// The number of keys in scope in each cluster.
     #[serde(default)]
     pub scope_keys: KeysPage,
     /// `waiting` for the lock, `joining`, `contacting`, `installing`, `streaming`, `halted`,
@@ -37,44 +38,44 @@ pub struct Page {
     /// Set in the phases `promoting` and `promoted`.
     #[serde(default)]
     pub promotion: Option<PromotionPage>,
-    /// Why this process cannot do its job; none if it can.
+    /// Why this instance is not ready; `None` if it is.
     pub not_ready: Option<Message>,
-    /// Why it is not proven that the standby follows the primary; none if it is.
+    /// Why the standby is not verified to be in sync; `None` if it is.
     pub not_in_sync: Option<Message>,
-    /// The last comparison of revisions that held, if the primary's client URLs are known.
+    /// The last successful comparison of revisions, if the primary's client URLs are known.
     pub proof: Option<ProofPage>,
-    /// The links that are protected by TLS.
+    /// The connections that use TLS.
     pub certificates: Vec<CertificatesPage>,
-    /// When this was written, in seconds since 1970 by the clock of the process.
+    /// When the page was built, in seconds since the Unix epoch by the instance's clock.
     #[serde(default)]
     pub unix_time: f64,
     pub uptime_seconds: f64,
-    /// Cluster of the primary, in hexadecimal.
+    /// In hexadecimal.
     pub primary_cluster_id: Option<String>,
-    /// Cluster of the standby, in hexadecimal.
+    /// In hexadecimal.
     pub standby_cluster_id: Option<String>,
-    /// Releases of etcd that the primary's voters run, lowest first. Entries are read by the
-    /// rules of the lowest one; with several, members may apply an entry differently.
+    /// The etcd versions that the primary's voters run, lowest first. With several versions,
+    /// members may apply an entry differently.
     pub primary_releases: Vec<String>,
-    /// Our member id in the primary, in hexadecimal.
+    /// The learner's member id in the primary, in hexadecimal.
     pub member_id: Option<String>,
-    /// The peer URL of this process.
+    /// This instance's peer URL.
     #[serde(default)]
     pub url: String,
-    /// The members of the primary, this learner among them with the URLs of all its replicas.
+    /// The primary's members, including the learner with the URLs of all its instances.
     #[serde(default)]
     pub members: Vec<MemberPage>,
-    /// True if we were made a voter of the primary, which must be undone.
+    /// True if the learner was promoted to a voter, which must be undone.
     pub is_voter: bool,
-    /// True if the primary is frozen for a switch-over.
+    /// True if the primary is frozen for a switchover.
     pub is_frozen: bool,
     pub raft: RaftPage,
-    /// How far the standby is behind. Only version 0.1.0 has none, where it cannot tell.
+    /// How far the standby is behind. `None` only from etcd-syncer 0.1.0, when the lag is unknown.
     pub lag: Option<LagPage>,
     /// The data that would be lost if the primary were lost now.
     #[serde(default)]
     pub loss: LossPage,
-    /// How long the primary's log would wait for this process; none where that cannot be told.
+    /// How long this instance could be down without needing a snapshot; `None` if unknown.
     #[serde(default)]
     pub headroom: Option<HeadroomPage>,
     pub revision: RevisionPage,
@@ -86,7 +87,7 @@ pub struct Page {
     /// The last comparison of the standby's keys with their expected state.
     #[serde(default)]
     pub check: Option<CheckPage>,
-    /// How often there is to be one; none for never.
+    /// The interval between such comparisons; `None` if they are disabled.
     #[serde(default)]
     pub check_every_seconds: Option<f64>,
     /// Writes of other clients to the replicated keys in the standby.
@@ -94,15 +95,15 @@ pub struct Page {
     pub stray_writes: crate::replica::StrayView,
     /// Live keys and leases of the primary.
     pub primary_state: StatePage,
-    /// Older names for figures of leases that stand elsewhere, too.
+    /// Legacy names for lease figures that also appear elsewhere on the page.
     #[serde(default)]
     pub leases: LeasesPage,
     /// The latest snapshot that was received.
     pub snapshot: Option<SnapshotPage>,
     pub transport: TransportPage,
-    /// Why the standby does not take a batch, if it does not.
+    /// Why writes to the standby are failing, if they are.
     pub standby_trouble: Option<Message>,
-    /// None without `--standby-peer-urls`.
+    /// `None` without `--standby-peer-urls`.
     #[serde(default)]
     pub ordered_writes: Option<OrderedStatus>,
     /// Users and roles of the standby, once the primary has any.
@@ -110,24 +111,24 @@ pub struct Page {
     /// The commands that the messages above suggest, ready to be pasted.
     #[serde(default)]
     pub commands: Vec<String>,
-    /// Recent events, the latest first.
+    /// Recent events, newest first.
     #[serde(default)]
     pub events: Vec<EventPage>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LagPage {
-    /// Entries committed in the primary that the standby lacks, as far as we know.
+    /// Entries known to be committed in the primary that are not yet in the standby.
     pub entries: u64,
-    /// Seconds since the oldest of them was known to be committed.
+    /// Seconds since the oldest of these entries was known to be committed.
     pub seconds: f64,
-    /// Why that cannot be told now; none if it can. Until then there is at least one entry, and the
-    /// seconds count from when the primary was heard last.
+    /// Why the lag is unknown; `None` if it is known. While it is unknown, `entries` is at least 1,
+    /// and `seconds` falls back to the time since the last contact with the primary.
     #[serde(default)]
     pub unknown: Option<Message>,
 }
 
-/// When a member of the primary last had the revision that the entries in the standby made.
+/// The last time that a member of the primary had the replicated revision at the same index.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProofPage {
     pub index: u64,
@@ -137,28 +138,28 @@ pub struct ProofPage {
     pub seconds_ago: f64,
 }
 
-/// The data that the standby lacks, and that would be lost with the primary.
+/// The unreplicated writes, which would be lost with the primary.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LossPage {
-    /// Entries; none if that cannot be told.
+    /// `None` if unknown.
     pub entries: Option<u64>,
-    /// Their approximate size.
+    /// The approximate size of the entries.
     pub bytes: Option<u64>,
-    /// They were written within the last so many seconds.
+    /// The entries were written within this many seconds before now.
     pub seconds: Option<f64>,
-    /// Why it cannot be told, or why it is everything.
+    /// Why the loss is unknown, or why everything would be lost.
     pub unknown: Option<Message>,
 }
 
-/// How long the log of the primary's leader would wait for a process that stops now. A process that
-/// comes back later needs a snapshot first.
+/// How long the primary's leader would retain the entries for an instance that stops now. An
+/// instance that returns later needs a snapshot first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HeadroomPage {
-    /// Entries that may still be written until then, at least.
+    /// At least this many more entries can be written before a snapshot is needed.
     pub entries: u64,
-    /// How long that takes at the rate of the last minute; none while nothing is written.
+    /// The time to write them at the last minute's rate; `None` while nothing is written.
     pub seconds: Option<f64>,
-    /// That rate.
+    /// The write rate of the last minute.
     pub entries_per_second: Option<f64>,
 }
 
@@ -168,14 +169,14 @@ pub struct CheckPage {
     pub keys: usize,
     /// Keys that another client had changed.
     pub differed: usize,
-    /// Those of them that could not be mended.
+    /// Changed keys that could not be repaired.
     pub left: usize,
     pub seconds_ago: f64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HaltedPage {
-    /// The error, its place, and the remedy.
+    /// The error, where it occurred, and the remedy.
     pub reason: Message,
     pub exit_code: u8,
 }
@@ -183,15 +184,16 @@ pub struct HaltedPage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RaftPage {
     pub received: u64,
-    /// Last index committed and held here.
+    /// Last index that is both received and committed.
     pub committed: u64,
-    /// Highest commit index that a leader spoke of.
+    /// Highest commit index that a leader has sent.
     pub leader_commit: u64,
-    /// Last index whose effect was worked out.
+    /// Last index whose effect was evaluated.
     pub applied: u64,
-    /// Last index whose effect the standby holds.
+    /// Last index whose effect is in the standby.
     pub durable: u64,
-    /// Up to here the standby lacks nothing that shows in a key.
+    /// Up to this index, the standby has every change to a key. Entries after `durable` are
+    /// buffered until the next revision.
     #[serde(default)]
     pub covered: u64,
     /// Highest index acknowledged to a leader.
@@ -199,30 +201,31 @@ pub struct RaftPage {
     pub term: u64,
     /// The leader's member id, in hexadecimal.
     pub leader: Option<String>,
-    /// Seconds since a leader was heard.
+    /// Seconds since the last contact with a leader.
     pub last_heard_seconds: Option<f64>,
-    /// The primary's commit index by its own word, if its client URLs are known.
+    /// The commit index that the primary's members report, if their client URLs are known.
     pub primary_index: Option<u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RevisionPage {
-    /// The primary's, at the durable index.
+    /// The primary's revision at the durable index.
     pub primary: i64,
-    /// The primary's compact revision there, -1 before the first compaction.
+    /// The primary's compact revision at that index; -1 before the first compaction.
     pub primary_compact: i64,
-    /// The standby's, after the last batch.
+    /// The standby's revision after the last batch.
     pub standby: i64,
-    /// Where the standby was compacted last, 0 for nowhere.
+    /// The revision at which the standby was last compacted; 0 for never.
     pub standby_compact: i64,
-    /// Whether the standby is to have the primary's revisions. It is behind by those that are owed.
+    /// True if the standby preserves the primary's revisions. Its revision is lower while padding
+    /// revisions remain to be written.
     #[serde(default)]
     pub is_aligned: bool,
-    /// Keys with a lease that the standby nevertheless created in other revisions: locks and
-    /// elections by them would be lost in a switch-over.
+    /// Keys with a lease whose create revision nevertheless differs in the standby. Locks and
+    /// elections that use these keys would be lost in a switchover.
     #[serde(default)]
     pub strayed_keys: usize,
-    /// The first and the last revision in which its history is not the primary's.
+    /// The first and last revision in which the standby's history differs from the primary's.
     #[serde(default)]
     pub merged: Option<[i64; 2]>,
 }
@@ -230,10 +233,10 @@ pub struct RevisionPage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BatchesPage {
     pub written: u64,
-    /// Transactions sent for them.
+    /// Transactions sent for these batches, including retries.
     pub attempts: u64,
     pub last: BatchPage,
-    /// The largest value of each figure.
+    /// The maximum of each figure over all batches.
     pub largest: BatchPage,
 }
 
@@ -243,9 +246,9 @@ pub struct BatchPage {
     pub entries: usize,
     /// Operations on keys.
     pub ops: usize,
-    /// Bytes of keys and values, about.
+    /// Approximate size of keys and values.
     pub bytes: usize,
-    /// Seconds until the standby was known to hold it.
+    /// Seconds until the batch was confirmed to be in the standby.
     pub txn_seconds: f64,
 }
 
@@ -253,9 +256,9 @@ pub struct BatchPage {
 pub struct StatePage {
     pub keys: usize,
     pub leases: usize,
-    /// Entries that wait to be worked out.
+    /// Entries that are waiting to be evaluated.
     pub queued_entries: usize,
-    /// Bytes that it takes in the standby's ledger.
+    /// The size of the ledger in the standby.
     pub ledger_bytes: u64,
 }
 
@@ -265,17 +268,17 @@ pub struct TransportPage {
     pub held_bytes: usize,
     /// Bytes received from the primary, by channel.
     pub received_bytes: BTreeMap<String, u64>,
-    /// Streams that we read.
+    /// Raft streams that this instance reads from members.
     pub streams_dialled: u64,
-    /// Streams that members read from us.
+    /// Raft streams that members read from this instance.
     pub streams_served: u64,
     pub rejects_sent: u64,
-    /// Appends given up for want of memory.
+    /// Appends dropped because of the memory limit.
     pub appends_dropped: u64,
     /// Messages of a past term.
     pub messages_stale: u64,
     /// Messages that no etcd would send.
     pub messages_malformed: u64,
-    /// Messages of ours that the outbound filter held back.
+    /// Outgoing messages that the outbound filter blocked.
     pub messages_refused: u64,
 }

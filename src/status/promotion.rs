@@ -1,4 +1,5 @@
-//! The status of an instance whose standby was promoted, and that guards the old primary. Pure.
+//! The status and metrics of an instance whose standby was promoted, and that guards the old
+//! primary. Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,19 +13,19 @@ pub struct PromotionPage {
     pub old_primary: OldPrimaryState,
     /// Why the old primary is unreachable, or cannot be frozen.
     pub detail: Option<String>,
-    /// True if the old primary is frozen whenever it accepts writes.
+    /// True if the guard freezes the old primary whenever it accepts writes.
     pub keeps_frozen: bool,
-    /// How often this instance has frozen it.
+    /// How often this instance has frozen the old primary.
     pub freezes: u64,
     /// How many leases clients still renew on the old primary.
     pub leases_left_behind: usize,
-    /// The first hundred of them.
+    /// Up to a hundred of those leases.
     pub leases: Vec<LeaseLeftBehind>,
     /// Why the leases cannot be observed or renewed.
     pub lease_error: Option<String>,
     /// Why the promotion's records cannot be read.
     pub error: Option<String>,
-    /// The same for people: one sentence on the old primary, and one for each problem.
+    /// A readable sentence on the old primary. `warnings` has a sentence for each problem.
     pub summary: String,
     pub warnings: Vec<String>,
 }
@@ -39,7 +40,7 @@ pub enum OldPrimaryState {
     Unreachable,
     Frozen,
     Writable,
-    /// It was made a standby or emptied, or the promotion was forgotten.
+    /// The old primary was made a standby or wiped, or `promote --forget` was run.
     Released,
 }
 
@@ -47,7 +48,7 @@ pub enum OldPrimaryState {
 pub struct LeaseLeftBehind {
     /// In hexadecimal.
     pub id: String,
-    /// Its first keys, escaped.
+    /// The lease's first keys, escaped.
     pub keys: Vec<String>,
     /// True if the new primary no longer has the lease, so that its locks can have two holders.
     pub has_expired: bool,
@@ -126,8 +127,8 @@ impl PromotionPage {
 }
 
 impl Page {
-    /// The conclusions for the phases `promoting` and `promoted`. Such an instance is ready, as
-    /// nothing is gained by restarting it.
+    /// Sets readiness, sync state, lag and loss for the phases `promoting` and `promoted`. Such an
+    /// instance is ready, as restarting it would not help.
     pub(super) fn judge_promotion(&mut self, mut promotion: PromotionPage) {
         let why = match self.phase.as_str() {
             "promoted" => "the standby was promoted, and nothing is replicated",

@@ -1,4 +1,5 @@
-//! Dashboards, alerts and scripts for earlier releases find every metric and field.
+//! Compatibility tests: every metric and status field of earlier etcd-syncer releases is still
+//! served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use serde_json::Value;
 use super::Page;
 use super::metrics::Metrics;
 
-/// The folder of each released state.
+/// The fixture directory of each earlier release.
 pub(crate) fn released() -> Vec<PathBuf> {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/released");
     let all = std::fs::read_dir(all).unwrap();
@@ -19,13 +20,13 @@ pub(crate) fn released() -> Vec<PathBuf> {
     all
 }
 
-/// The same file of each of them.
+/// Reads the file `name` from each release's fixtures.
 fn each(name: &str) -> impl Iterator<Item = String> {
     let files = released().into_iter().map(move |folder| folder.join(name));
     files.map(|file| std::fs::read_to_string(file).unwrap())
 }
 
-/// The status of a process of 39c31c0, as `etcd-syncer status` reads it now.
+/// The status of release 39c31c0, as the current `etcd-syncer status` parses it.
 pub(super) fn page() -> Page {
     let all = released();
     let last = all.iter().find(|folder| folder.ends_with("39c31c0"));
@@ -63,7 +64,7 @@ fn every_metric_is_still_served_with_its_labels() {
     assert_eq!(names.len(), unique.len(), "a family stands in one place");
 }
 
-/// The type of each field, by its path; none where it is null.
+/// The type of each field, by its path; `None` for null.
 type Fields = BTreeMap<String, Option<&'static str>>;
 
 fn fields(value: &Value, path: &str, found: &mut Fields) {

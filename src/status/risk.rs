@@ -1,4 +1,5 @@
-//! The cost of losing the primary now, and of losing this process for a while. Pure.
+//! Estimates the data loss if the primary failed now, and how long this instance could be down
+//! without needing a snapshot (the headroom). Pure.
 
 use super::pace::Pace;
 use super::page::{HeadroomPage, LossPage, Page};
@@ -6,8 +7,8 @@ use crate::peer::flags::Flags;
 use crate::text::{Command, Message, message};
 
 impl Page {
-    /// Works out both. `missing`: entries that the standby lacks, if that is known; `seconds`: for
-    /// how long it may have lacked something.
+    /// Sets `loss` and `headroom`. `missing` is the number of unreplicated entries, if known;
+    /// `seconds` is how long the standby may have been behind.
     pub(super) fn weigh(&mut self, pace: &Pace, missing: Option<u64>, seconds: Option<f64>) {
         self.loss = match self.why_loss_unknown() {
             Some(why) => LossPage {
@@ -45,7 +46,7 @@ impl Page {
     fn why_loss_unknown(&self) -> Option<Message> {
         let snapshot = self.snapshot.as_ref();
         Some(match self.phase.as_str() {
-            // After `resync` it is whole until then.
+            // After `resync`, the standby is still consistent until the snapshot arrives.
             "installing" if self.waiting_for.is_some() => message![
                 "unknown until the snapshot is there: ",
                 Command::syncer("promote --dry-run --force"),
@@ -75,7 +76,7 @@ mod tests {
     use crate::exit::{Exit, Halt};
     use crate::status::{Board, Phase};
 
-    /// Writes 10 entries a second, of which the standby lacks the last 50.
+    /// A primary that writes 10 entries a second, and a standby that is 50 entries behind.
     fn board(now: Instant) -> Board {
         let board = Board::new("test", String::new(), Vec::new());
         let earlier = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_is_what_the_standby_lacks() {
+    fn loss_and_headroom_follow_from_the_unreplicated_entries() {
         let now = Instant::now();
         let board = board(now);
         let page = Page::of(&board, now);
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_between_two_states_would_lose_everything() {
+    fn loss_is_everything_during_an_installation() {
         let now = Instant::now();
         let board = board(now);
         board.phase.send_replace(Phase::Installing(None));

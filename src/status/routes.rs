@@ -1,4 +1,5 @@
-//! The status server. IO.
+//! Starts the status server: its thread, its HTTP handlers, and the task that samples the status
+//! every second. IO.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,10 +25,10 @@ use super::page::Page;
 use super::web::Web;
 use crate::tls::{Port, Tls};
 
-/// A probe, Prometheus and a person or two.
+/// Enough for health probes, Prometheus and a few browsers.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Time between two looks at how far everything is.
+/// The interval between status samples.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 struct Shown {
@@ -43,12 +44,12 @@ impl Shown {
     }
 
     fn history(&self) -> MutexGuard<'_, ChartHistory> {
-        // Its methods leave it whole at every step.
+        // The history is consistent at every point at which its methods could panic.
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Serves the board on a thread and a runtime of its own, until the process ends.
+/// Serves the board on a dedicated thread and runtime, until the process exits.
 pub fn serve(
     listener: TcpListener,
     tls: Option<Tls>,
@@ -93,7 +94,7 @@ pub fn serve(
     Ok(())
 }
 
-/// Samples the status for rates, the charts and the log, until the process ends.
+/// Samples the status for rates, the charts and the log, until the process exits.
 async fn look(shown: Arc<Shown>) {
     let mut announced = Announced::default();
     let mut ticks = tokio::time::interval(LOOK_EVERY);

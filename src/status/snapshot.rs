@@ -1,4 +1,5 @@
-//! The snapshot section of the status page. Pure but for the clock that the caller passes in.
+//! The section of the status page on snapshot transfer and installation. The caller passes in the
+//! time.
 
 use std::time::Instant;
 
@@ -8,12 +9,12 @@ use super::board::{Board, Joined};
 use crate::peer::snapshot::TransferPhase;
 use crate::replica::install::Stage;
 
-/// The latest snapshot of the primary, from its first byte to its last key.
+/// The progress of the primary's latest snapshot, from transfer to installation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SnapshotPage {
-    /// The entry up to which it holds everything.
+    /// The index of the last entry in the snapshot.
     pub index: u64,
-    /// The member that sends it, in hexadecimal.
+    /// The sending member, in hexadecimal.
     pub from: Option<String>,
     /// `receiving`, `failed: ..`, or the stage of the installation.
     pub stage: String,
@@ -22,24 +23,23 @@ pub struct SnapshotPage {
     pub error: Option<String>,
     /// Bytes of the database received.
     pub received_bytes: u64,
-    /// At this pace.
     pub received_bytes_per_second: u64,
-    /// Live keys in it, once it is read.
+    /// Live keys in the snapshot, once it has been read.
     pub keys: usize,
     pub keys_compared: usize,
     pub puts: usize,
     pub deletes: usize,
-    /// Keys of which only the revisions were new.
+    /// Keys whose revisions changed but whose value did not.
     pub same_value: usize,
     pub value_bytes: u64,
-    /// Seconds since the transfer, or the installation, began.
+    /// Seconds since the transfer, or the installation, started.
     pub seconds: f64,
-    /// Seconds left, if they can be told.
+    /// Estimated seconds remaining, if known.
     pub seconds_left: Option<f64>,
 }
 
 impl SnapshotPage {
-    /// True while there is something to wait for.
+    /// True while the transfer or the installation is in progress.
     #[must_use]
     pub fn is_under_way(&self) -> bool {
         let over = ["cancelled", "failed", Stage::Done.name()];

@@ -1,4 +1,5 @@
-//! The status of a source other than the raft log. Pure.
+//! The status that the watch and ZooKeeper sources publish, and how readiness, sync state, lag and
+//! loss are derived from it. Pure.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,25 +13,25 @@ use crate::etcd::plural::counted;
 use crate::text::{Message, message};
 
 pub(super) const RAFT: &str = "raft";
-/// A source that is silent for longer is not in sync.
+/// After this long without contact with the primary, the standby is not in sync.
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(5);
 
-/// A source's report on itself.
+/// The status that a source publishes to the board.
 #[derive(Clone, Debug, Default)]
 pub struct SourceView {
     pub primary: Option<ClusterId>,
-    /// When the primary last proved that the source has missed nothing.
+    /// When the primary last confirmed that the source has missed nothing.
     pub last_heard: Option<Instant>,
-    /// Updates of the primary that the standby lacks, and since when it lacks the oldest.
+    /// The number of unreplicated updates. `behind_since` is when the oldest became known.
     pub missing: u64,
     pub behind_since: Option<Instant>,
-    /// Why the source cannot follow now. Makes the process unready and the lag unknown.
+    /// Why the source cannot replicate now. Makes the instance unready and the lag unknown.
     pub error: Option<String>,
-    /// Why the standby is not in sync although the source follows.
+    /// Why the standby is not in sync although the source is replicating.
     pub not_in_sync: Option<Message>,
-    /// The evidence that follows "in sync: yes".
+    /// The explanation that is printed after "in sync: yes".
     pub evidence: String,
-    /// The primary has the alarms of a switch-over.
+    /// The primary has the alarms with which a switchover freezes it.
     pub is_frozen: bool,
     pub held_bytes: usize,
     pub received_bytes: u64,
@@ -38,7 +39,7 @@ pub struct SourceView {
     pub figures: BTreeMap<String, u64>,
 }
 
-/// A line of the source's own section, in `status` and on the web page.
+/// A line in the source's section of the `status` command and the web page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceRow {
     /// In lower case, at most 11 characters.
@@ -56,7 +57,7 @@ pub struct SourcePage {
     pub figures: BTreeMap<String, u64>,
 }
 
-/// Earlier releases had no other source.
+/// Earlier releases had only the raft source, and their status has no such field.
 impl Default for SourcePage {
     fn default() -> Self {
         Self::of(RAFT, &SourceView::default())
@@ -73,7 +74,7 @@ impl SourcePage {
         }
     }
 
-    /// A figure for a metric; 0 if the source has none by this name.
+    /// Returns a figure for a metric, or 0 if the source has no figure of this name.
     pub(super) fn figure(&self, name: &str) -> f64 {
         self.figures.get(name).map_or(0.0, |count| *count as f64)
     }
@@ -85,12 +86,12 @@ impl SourcePage {
 }
 
 impl Page {
-    /// Works out readiness, lag, loss and "in sync" from a source's report.
+    /// Derives readiness, sync state, lag and loss from a source's status.
     pub(super) fn judge_source(&mut self, view: &SourceView, now: Instant) {
         let behind = view.behind_since.filter(|_| view.missing > 0);
         let behind = behind.map(|since| now.saturating_duration_since(since).as_secs_f64());
         self.primary_cluster_id = view.primary.map(|primary| primary.to_string());
-        // The alert for a stream without progress compares these two.
+        // The alert for a stalled stream compares these two fields.
         self.raft.leader_commit = self.raft.durable + view.missing;
         self.is_frozen = view.is_frozen;
         self.transport.held_bytes = view.held_bytes;
@@ -145,7 +146,7 @@ mod tests {
     use crate::status::{Board, Phase};
 
     #[test]
-    fn a_source_is_in_sync_only_while_it_is_heard_and_the_standby_keeps_up() {
+    fn in_sync_requires_recent_contact_and_a_small_lag() {
         let start = Instant::now();
         let now = start + Duration::from_secs(6);
         let mut board = Board::new("test", String::new(), Vec::new());

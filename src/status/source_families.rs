@@ -1,4 +1,4 @@
-//! The metrics of the kind of source, and those of a watch. Pure.
+//! The rows of the metrics table that describe the source in general, and the watch source. Pure.
 
 use super::family::Samples::{Computed, Series};
 use super::family::{Family, metric};

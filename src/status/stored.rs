@@ -1,8 +1,9 @@
-//! The streams of a standby, as its records and leases show them. Only reads. IO.
+//! Reads the state of every stream from the records and leases in a standby, without contacting any
+//! instance. Never writes. IO.
 //!
-//! Nothing is stored for this view alone: earlier releases refuse a checkpoint with a field that
-//! they do not know, and a key of its own would cost an aligned standby a revision. A replica that
-//! waits shows itself by a lease without keys, which costs none.
+//! Nothing is stored for this view alone: earlier releases reject a checkpoint with an unknown
+//! field, and a separate key would cost an aligned standby a revision. A passive instance announces
+//! itself with a lease without keys, which creates no revision.
 
 use std::time::SystemTime;
 
@@ -24,9 +25,9 @@ pub struct StoredStream {
     /// Why the record is unreadable.
     pub error: Option<String>,
     pub checkpoint: Option<StoredCheckpoint>,
-    /// Whether a process holds the lock.
+    /// Whether an instance holds the lock.
     pub is_locked: bool,
-    /// The last writer first.
+    /// The stream's instances, starting with the last writer.
     pub replicas: Vec<StoredReplica>,
 }
 
@@ -46,7 +47,8 @@ pub struct StoredCheckpoint {
     pub scope: String,
     pub index: u64,
     pub revision: i64,
-    /// By the writer's clock and ours.
+    /// The age of the checkpoint. Compares the writer's clock with the local clock, so it includes
+    /// any skew.
     pub seconds_ago: Option<f64>,
 }
 
@@ -56,10 +58,10 @@ pub struct StoredReplica {
     pub is_waiting: bool,
 }
 
-/// The lease that a replica renews while it waits for the lock.
+/// The lease that a passive instance renews while it waits for the lock.
 #[must_use]
 pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
-    // No stream has such a name.
+    // No stream name contains NUL, so this cannot collide with a lock's lease.
     lease_of(&format!("{stream}\0waiting\0{}", canonical(url)))
 }
 

@@ -1,5 +1,5 @@
-//! The page's answers to its three questions: can this process do its job, does the standby follow
-//! the primary, and how far is it behind. Pure.
+//! The health rules of the status page: whether this instance is ready, whether the standby is in
+//! sync, and how large the lag is. Pure.
 
 use std::time::Duration;
 
@@ -9,18 +9,20 @@ use crate::etcd::plural::counted;
 use crate::replica::{Proof, StrayView};
 use crate::text::{Command, Message, Side, message};
 
-/// A leader that was not heard for so long is lost: it sends a heartbeat every 100 ms by default.
+/// A leader counts as lost after this long without contact. By default it sends a heartbeat every
+/// 100 ms.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
-/// How long a proof holds. There is a new one every second while the standby keeps up.
+/// How long a successful revision comparison stays valid. There is a new one every second while the
+/// standby keeps up.
 const PROVEN_FOR: Duration = Duration::from_secs(5);
 /// A standby that lags by more is not in sync: those writes exist only in the primary.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
-/// A leader names the end of its log with entries, and not in heartbeats. After a few of these it
-/// sends the entries that a learner lacks.
+/// A leader reveals the end of its log in appends, not in heartbeats. Within this time, a few
+/// heartbeats, it sends the entries that a learner is missing.
 pub const TOLD_AFTER: Duration = Duration::from_secs(1);
 
 impl Page {
-    /// Whether the standby follows the primary, in one sentence.
+    /// States in one sentence whether the standby is in sync, and why.
     #[must_use]
     pub fn sync(&self) -> String {
         match (&self.not_in_sync, &self.proof) {
@@ -36,8 +38,9 @@ impl Page {
         }
     }
 
-    /// Answers them. `proof` is none if there are no client URLs to ask; the log is followed for so
-    /// many seconds.
+    /// Sets readiness, sync state and lag for the raft source. `proof` is `None` if there are no
+    /// client URLs to query. `behind` and `followed` are the seconds since the standby fell behind,
+    /// and since the learner started following the log.
     pub(super) fn judge(
         &mut self,
         proof: Option<&Proof>,
@@ -51,7 +54,7 @@ impl Page {
         self.lag = Some(self.lag_of(missing, behind, self.why_no_lag()));
     }
 
-    /// `unknown`: why the lag cannot be told now.
+    /// `unknown` is the reason, if the lag is currently unknown.
     pub(super) fn lag_of(
         &self,
         missing: u64,
@@ -64,7 +67,7 @@ impl Page {
                 seconds: behind.unwrap_or_default(),
                 unknown: None,
             },
-            // No script must take that for a standby that has everything.
+            // Report at least one entry, so that no script mistakes an unknown lag for none.
             Some(why) => LagPage {
                 entries: missing.max(1),
                 seconds: behind
@@ -75,12 +78,11 @@ impl Page {
         }
     }
 
-    /// How far the standby is behind, where that can be told.
+    /// The lag, unless it is unknown.
     pub(super) fn known_lag(&self) -> Option<&LagPage> {
         self.lag.as_ref().filter(|lag| lag.unknown.is_none())
     }
 
-    /// Why this process cannot do its job.
     fn why_not_ready(&self) -> Option<Message> {
         if let Some(why) = self.why_stopped() {
             return Some(why);
@@ -90,7 +92,7 @@ impl Page {
         {
             return Some(message!["a snapshot of the primary is needed: {why}"]);
         }
-        // Meanwhile the standby is between two states.
+        // The standby is inconsistent during an installation.
         let installing = || self.why_no_lag().filter(|_| self.phase == "installing");
         self.why_not_heard().or_else(installing)
     }
@@ -117,7 +119,7 @@ impl Page {
         }
     }
 
-    /// Why it is not proven that the standby follows the primary.
+    /// Why the standby is not verified to be in sync.
     fn why_not_in_sync(
         &self,
         proof: Option<&Proof>,
@@ -136,7 +138,7 @@ impl Page {
             })
     }
 
-    /// As a voter we may have acknowledged entries that the standby never gets.
+    /// As a voter, this instance may have acknowledged entries that never reach the standby.
     fn why_a_voter(&self) -> Option<Message> {
         let us = self.member_id.as_deref().unwrap_or("ID");
         self.is_voter.then(|| {
@@ -165,7 +167,7 @@ impl Page {
         })
     }
 
-    /// Why it cannot be told how far the standby is behind.
+    /// Why the lag is unknown.
     fn why_no_lag(&self) -> Option<Message> {
         if let Some(snapshot) = self.needed_snapshot() {
             let SnapshotPage {
@@ -259,14 +261,14 @@ fn why_stray(strays: &StrayView) -> Option<Message> {
     Some(message!["stray writes in the standby: {what}"])
 }
 
-/// Why the leader's word does not say that the standby follows.
+/// Why the leader's messages alone do not show that the standby is in sync.
 fn why_not_told(missing: u64, behind: Option<f64>, followed: f64) -> Option<Message> {
     let told_after = TOLD_AFTER.as_secs_f64();
     if followed < told_after {
         return Some("the leader has not said yet how far the primary is".into());
     }
     let behind = behind.filter(|_| missing > 0)?;
-    // Entries that were missing from the start are older than we know.
+    // Entries that were already missing at the start may be much older than `behind`.
     let is_late = behind > LAG_MAX.as_secs_f64() || followed - behind < told_after;
     is_late.then(|| lacks(missing))
 }
@@ -288,7 +290,7 @@ mod tests {
     use crate::replica::install::{Progress, Stage, Tally};
     use crate::status::{Board, Phase};
 
-    /// Follows its primary at index 12, revision 7.
+    /// A board that is streaming at index 12, revision 7.
     fn board(now: Instant) -> Board {
         let board = Board::new("test", String::new(), Vec::new());
         board.phase.send_replace(Phase::Streaming);
@@ -301,7 +303,7 @@ mod tests {
         board
     }
 
-    /// A member says that it is there.
+    /// The result of comparing with a member that reports this index and revision.
     fn told(index: u64, revision: i64, now: Instant) -> Proof {
         let figures = Figures {
             committed: RaftIndex(index),
@@ -319,9 +321,9 @@ mod tests {
         proof
     }
 
-    /// A heartbeat names no more of the log than this process has acknowledged.
+    /// The commit index in a heartbeat is capped at the index that the learner has acknowledged.
     #[test]
-    fn a_leader_is_given_time_to_say_how_far_it_is() {
+    fn not_in_sync_until_the_leader_had_time_to_send_its_commit_index() {
         let now = Instant::now();
         let board = board(now);
         board
@@ -334,11 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn without_a_proof_a_standby_is_in_sync_that_keeps_up() {
+    fn without_a_revision_check_a_small_lag_is_in_sync() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let board = board(start);
-        // Followed from the start, it lacks entries since `behind`.
+        // The learner has followed since `start`, and has been missing entries since `behind`.
         let is_in_sync = |now, behind: u64| {
             board.learner.send_modify(|view| {
                 view.last_heard = Some(at(now));
@@ -360,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recent_proof_does_not_hide_a_lag_of_seconds() {
+    fn a_recent_revision_check_does_not_hide_a_lag_of_seconds() {
         let start = Instant::now();
         let board = board(start);
         board.proof.send_replace(Some(told(12, 7, start)));
@@ -373,9 +375,9 @@ mod tests {
         assert_eq!(why(2_100), Some(lacks(5_000)));
     }
 
-    /// Its leader died, and the log of the next one reached back far enough.
+    /// The sending leader died, and the next leader's log reached back far enough.
     #[test]
-    fn a_snapshot_is_not_needed_for_entries_that_show_in_no_key() {
+    fn no_snapshot_is_needed_for_entries_that_change_no_key() {
         let now = Instant::now();
         let board = board(now);
         board.learner.send_modify(|view| view.leader_commit.0 = 14);
@@ -445,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn in_sync_is_what_was_proven_within_seconds() {
+    fn in_sync_follows_the_latest_revision_check() {
         let now = Instant::now();
         let board = board(now);
         let say = |proof| {

@@ -1,4 +1,5 @@
-//! The part of the page about the standby's users. Pure.
+//! The section of the status page on the standby's users and roles, including what could not be
+//! replicated. Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,27 +9,28 @@ use crate::text::Escape as _;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UsersPage {
     pub auth_enabled: bool,
-    /// Why it does not yet, though the primary does.
+    /// Why auth is not yet enabled in the standby, although it is in the primary.
     pub enable_pending: Option<String>,
-    /// How many users it has, ours among them.
+    /// The number of users, including etcd-syncer's own.
     pub users: usize,
     pub roles: usize,
-    /// Users that cannot log in there as they can on the primary.
+    /// Users that can log in to the primary but not in the same way to the standby.
     pub not_carried: Vec<NotCarriedPage>,
-    /// Permissions that it would refuse.
+    /// Permissions that the standby would reject.
     pub permissions_not_carried: Vec<PermissionPage>,
-    /// True if the primary has a user with the name of ours, which is not replicated.
+    /// True if the primary has a user with the same name as etcd-syncer's. That user is not
+    /// replicated.
     pub our_name_is_taken: bool,
 }
 
-/// A user whose password the standby lacks.
+/// A user whose password could not be replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotCarriedPage {
     pub user: String,
     pub why: String,
 }
 
-/// A permission that the standby lacks.
+/// A permission that could not be replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermissionPage {
     pub role: String,

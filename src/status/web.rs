@@ -1,5 +1,5 @@
-//! The page for people: one document with its style and its script, so that it needs nothing but an
-//! answer of this process, under any path at which a proxy shows it.
+//! Assembles the web page served at `/`. It is a single document with inline style and script, so
+//! it needs no external resources and works under any path prefix of a proxy.
 
 use axum::http::{HeaderName, header};
 use axum::response::{Html, IntoResponse, Response};
@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 const DOCUMENT: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
-/// One scope: the last file uses the definitions of the earlier ones.
+/// The files share one scope: the last file uses the definitions of the earlier ones.
 const SCRIPT: &str = concat!(
     "\"use strict\";\n",
     include_str!("web/text.js"),
@@ -51,7 +51,7 @@ impl Web {
     }
 }
 
-/// The hash by which a policy allows an inline script or style.
+/// The hash by which a content security policy allows an inline script or style.
 fn hash(text: &str) -> String {
     format!("sha256-{}", STANDARD.encode(Sha256::digest(text)))
 }

@@ -1,4 +1,5 @@
-//! The rows and metrics of a stream from ZooKeeper, and of any stream with shared keys. Pure.
+//! The status rows and metrics of the ZooKeeper source, and of any stream that shares its keys with
+//! other writers. Pure.
 
 use super::family::Samples::Computed;
 use super::family::{Family, metric};

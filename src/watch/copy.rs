@@ -1,8 +1,9 @@
-//! Copies the primary to a database file, while a watch collects the revisions after it. IO.
+//! Copies the primary into a database file, while a watch buffers the later revisions. The watch
+//! source installs such a copy at first start, and whenever a watch cannot catch up. IO.
 //!
-//! A snapshot comes first: it holds history, leases and password hashes, so an aligned standby gets
-//! its missing revisions one by one. Where it is refused or keeps failing, the file is composed
-//! from pages.
+//! A snapshot is preferred: it contains history, leases and password hashes, so an aligned standby
+//! gets its missing revisions one by one. If the snapshot is denied or keeps failing, the file is
+//! built from paged range reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -27,7 +28,7 @@ use crate::exit::with_causes;
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile};
 
-/// The least index of a copy: 0 and 1 stand for a standby that has never followed.
+/// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
 
 const PAGE_SIZE: PageSize = PageSize::Bytes {
@@ -36,27 +37,27 @@ const PAGE_SIZE: PageSize = PageSize::Bytes {
 };
 
 pub struct Copied {
-    /// Delivers the revisions after the file's, and some before.
+    /// Delivers all revisions after the file's revision, and possibly some earlier ones.
     pub reader: Reader,
-    /// Why there was no snapshot, if the file was composed from pages.
+    /// Why no snapshot was available, if the file was built from range reads.
     pub no_snapshot: Option<String>,
 }
 
-/// One attempt at a copy.
+/// The parameters of one attempt to copy the primary.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
-    /// Needs room for the live keys once more.
+    /// Directory for temporary files. Needs space for a second copy of the live keys.
     pub folder: &'a Path,
     /// The standby's revision.
     pub held: Revision,
-    /// Read pages if the snapshot fails, and not only if it is refused.
+    /// Fall back to range reads on any failed snapshot, not only on a denied one.
     pub is_last: bool,
     /// Called when the copy no longer depends on the primary.
     pub on_received: &'a (dyn Fn() + Sync),
 }
 
 impl WatchedPrimary {
-    /// Writes the database to `file`.
+    /// Writes a copy of the primary's database to `file`.
     pub async fn copy(
         &self,
         mut file: &File,
@@ -78,7 +79,7 @@ impl WatchedPrimary {
             Err(why) if attempt.is_last => why.to_string(),
             Err(why) => return Err(Interruption::Snapshot(why.to_string())),
         };
-        // Whatever failed the snapshot may have ended its watch, too.
+        // The cause of the failed snapshot may have broken the watch too.
         drop(reader);
         let mut reader = self.watch_from_now().await?;
         let mut spool = Spool {
@@ -105,7 +106,7 @@ impl WatchedPrimary {
         Reader::open(self, None).await
     }
 
-    /// The inner error concerns only the snapshot, so pages may still work.
+    /// The inner error affects only the snapshot, so range reads may still work.
     async fn snapshot(
         &self,
         file: &File,
@@ -118,7 +119,8 @@ impl WatchedPrimary {
         let head = self.head().await?;
         let earlier = sample(&self.cluster, GetOptions::new()).await?;
         let contents = async {
-            // On its own connection: on a slow link it would delay the reads of the watch.
+            // Use a separate connection: on a slow network the download would delay the watch's
+            // reads.
             self.connect()
                 .download(file.try_clone()?, self.snapshot_bytes_max)
                 .await?;
@@ -129,7 +131,8 @@ impl WatchedPrimary {
             Ok(contents) => contents,
             Err(why) => return Ok(Err(why)),
         };
-        // Behind a load balancer. The installation would take it for a restored primary.
+        // A load balancer can pick a lagging member. The installation would mistake its snapshot
+        // for a restored primary.
         if contents.revision < attempt.held && attempt.held <= head {
             return Ok(Err(SnapshotError::Failed(format!(
                 "its member lags: it is at revision {}, and the standby at {}",
@@ -156,7 +159,7 @@ impl WatchedPrimary {
                     .with_range(range.request_end())
                     .with_limit(request.api_limit());
                 let mut page = match self.cluster.get_large(range.start(), options).await {
-                    // The values here may be much larger than those before.
+                    // The values in this page may be much larger than those in earlier pages.
                     Err(Failure::TooLarge(_) | Failure::Unknown(_)) if pager.shrink() => continue,
                     page => page?,
                 };
@@ -187,7 +190,7 @@ impl WatchedPrimary {
         }
     }
 
-    /// Of the leases that have keys. The first poll brings the others.
+    /// Fetches the TTLs of the leases that have keys. The first poll finds the other leases.
     async fn ttls_of(&self, slots: &[Slot]) -> Result<BTreeMap<LeaseId, i64>, Failure> {
         let leases: BTreeSet<LeaseId> = slots
             .iter()
@@ -202,7 +205,7 @@ impl WatchedPrimary {
     }
 }
 
-/// Saves a snapshot, and makes sure that it is whole.
+/// Downloads a snapshot and verifies its hash.
 pub(super) async fn save(
     cluster: &Cluster,
     file: &File,
@@ -214,7 +217,7 @@ pub(super) async fn save(
     Ok(database)
 }
 
-/// Reads a saved snapshot.
+/// Verifies the hash of a saved snapshot and reads its contents.
 pub(super) async fn contents_of(file: &File) -> Result<Contents, SnapshotError> {
     let database = DbFile::of(file.try_clone()?)?;
     let reading = spawn_blocking(move || {
@@ -229,11 +232,13 @@ fn unreadable(error: &dyn std::error::Error) -> SnapshotError {
     SnapshotError::Failed(with_causes(error))
 }
 
-/// A copy as it is installed for a watch that has counted up to `index`.
+/// Describes a copy for installation. `index` is the stream's current update counter, which takes
+/// the place of a raft index in the watch source.
 pub fn target(path: &Path, index: RaftIndex) -> io::Result<Target> {
     let database = DbFile::open(path).map_err(io::Error::other)?;
     let raft = snapshot::position(database).map_err(io::Error::other)?;
-    // An installation insists on the index of a database that notes it exactly.
+    // A database that records a term also records its exact index, and an installation requires
+    // that index.
     let index = match raft.term {
         Some(_) => raft.index,
         None => raft.index.max(index.next()).max(FIRST_INDEX),
@@ -247,14 +252,14 @@ pub fn target(path: &Path, index: RaftIndex) -> io::Result<Target> {
     })
 }
 
-/// Keeps values out of memory until they can be written in the order of revisions.
+/// A temporary file that keeps values out of memory until they can be written in revision order.
 struct Spool {
     file: BufWriter<File>,
     bytes: u64,
     bytes_max: u64,
 }
 
-/// A record in the spool.
+/// The location of one record in the spool.
 struct Slot {
     modified: Revision,
     lease: LeaseId,

@@ -1,4 +1,5 @@
-//! Groups events into whole revisions, and finds the revisions that are missing. Pure.
+//! Groups watch events into whole revisions and detects missing revisions. Also defines the error
+//! type of the watch source. Pure.
 
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -10,11 +11,11 @@ use crate::etcd::pb::storagepb::KeyValue;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Message, ToMessage, message};
 
-/// Memory that a revision and an event take beside keys and values until they are written.
+/// Memory overhead of a buffered revision and of each event, excluding keys and values.
 const REVISION_BYTES: usize = 2_000;
 const EVENT_BYTES: usize = 200;
 
-/// Why a watch does not go on.
+/// Why a watch cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Interruption {
     #[error("the primary does not answer at --primary-endpoints: {0}")]
@@ -41,7 +42,7 @@ pub enum Interruption {
         "the watch skipped from revision {last} to {next}, as etcd before 3.4.31 and 3.5.13 does after a compaction"
     )]
     Gap { last: Revision, next: Revision },
-    /// Only a copy of the primary brings the standby up to date.
+    /// Only a full copy of the primary can bring the standby up to date.
     #[error("{0}")]
     Compare(String),
     #[error("{}", self.to_message())]
@@ -98,7 +99,7 @@ impl From<std::io::Error> for Interruption {
     }
 }
 
-/// The events of one revision. None if a watched prefix has not changed up to there.
+/// The events of one revision. Empty if the revision only marks the progress of a prefix watch.
 pub(super) struct Revised {
     pub(super) revision: Revision,
     pub(super) events: Vec<KeyValue>,
@@ -113,7 +114,7 @@ impl Revised {
         REVISION_BYTES + events.sum::<usize>()
     }
 
-    /// Independent of the order of events. Values are left to the keyed digests of the ledger.
+    /// Independent of the order of events. Omits values, which the ledger's keyed digests cover.
     pub(super) fn fingerprint(&self) -> Fingerprint {
         let hashes = self.events.iter().map(|event| {
             let mut hash = Xxh3Default::new();
@@ -125,18 +126,20 @@ impl Revised {
     }
 }
 
-/// The revisions of one watch.
+/// Checks the order and continuity of the revisions that one watch delivers.
 pub(super) struct Sequence {
-    /// Everything up to here has arrived.
+    /// All revisions up to this one have arrived.
     pub(super) last: Revision,
-    /// The watch started at `last`, whose events come again unless they are compacted.
+    /// The watch started at `last`, so etcd resends that revision's events unless they are
+    /// compacted.
     pub(super) repeats: bool,
-    /// All keys are watched, so no revision may be missing.
+    /// All keys are watched. Every revision has at least one event, so no revision may be missing.
     pub(super) is_dense: bool,
 }
 
 impl Sequence {
-    /// The new revisions of a response. Etcd before 3.4.25 and 3.5.8 may send old ones again.
+    /// Returns the new revisions in a response. etcd never splits a revision over unfragmented
+    /// responses, but before 3.4.25 and 3.5.8 it may resend old revisions.
     pub(super) fn accept(&mut self, events: Vec<KeyValue>) -> Result<Vec<Revised>, Interruption> {
         let mut revisions = Vec::new();
         for (revision, events) in &events
@@ -161,7 +164,7 @@ impl Sequence {
         Ok(revisions)
     }
 
-    /// A watched prefix is known to have no further event up to `revision`.
+    /// Records that the watched prefix has no further event up to `revision`.
     pub(super) fn skip_to(&mut self, revision: Revision) -> Option<Revised> {
         (!self.is_dense && revision > self.last).then(|| {
             (self.last, self.repeats) = (revision, false);
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn each_revision_comes_once_and_whole() {
+    fn each_revision_is_delivered_once_and_complete() {
         assert_eq!(
             accepted(true, &[&[5, 5, 6], &[5, 6, 7, 7], &[7]]),
             Ok(vec![(5, 2), (6, 1), (7, 2)])

@@ -1,4 +1,5 @@
-//! Keeps a watch open from the mirror's revision on, and sends its updates. IO.
+//! The main loop of the watch source: keeps a watch open from the mirror's revision, reopens it
+//! after errors, and sends the resulting updates to the replica. IO.
 
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,11 +17,11 @@ use crate::etcd::ids::Revision;
 use crate::pipeline::plan::Update;
 use crate::pipeline::resolve::Change;
 
-/// How long keys wait for the TTLs of their leases.
+/// How long a revision may be delayed by fetching the TTLs of its leases.
 const TTL_PATIENCE: Duration = Duration::from_secs(2);
-/// How long the events of the held revision may take to come again.
+/// How long a resumed watch may take to resend the events of the mirror's revision.
 const REPEAT_PATIENCE: Duration = Duration::from_secs(15);
-/// A copy is used when the standby is missing more keys than this, and more than
+/// A full copy is used when the standby is missing more keys than this, and more than
 /// `CATCH_UP_KEYS_PER_REVISION` for each revision that `--watch-catch-up-max` allows.
 const CATCH_UP_KEYS: usize = 100_000;
 const CATCH_UP_KEYS_PER_REVISION: usize = 10;
@@ -50,7 +51,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Follows until a new watch cannot help. `reader`: the watch that was open during a copy.
+    /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
+    /// was open during a copy, if any.
     pub async fn run(self, reader: Option<Reader>, users: &mut Users) -> Interruption {
         tokio::select! {
             end = Box::pin(self.watch(reader)) => end,
@@ -59,7 +61,7 @@ impl<'a> Follower<'a> {
     }
 
     pub(super) fn mirror(&self) -> MutexGuard<'_, Mirror> {
-        // One task holds it, and a panic ends that task.
+        // Only one task takes this lock, and a panic ends that task.
         self.mirror.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -70,7 +72,7 @@ impl<'a> Follower<'a> {
                 .progress
                 .send_modify(|progress| progress.users_changed = last.position.index);
         }
-        // The replica says itself why it has ended.
+        // A replica that has stopped reports the reason itself.
         let _ended = self.updates.send(updates);
     }
 
@@ -97,7 +99,8 @@ impl<'a> Follower<'a> {
             match end {
                 Interruption::Full => {
                     let half = self.primary.held_bytes_max / 2;
-                    // The sender is ours, so this ends with room.
+                    // `self.primary` keeps the sender alive, so this returns only when the buffer
+                    // has drained.
                     drop(
                         progress
                             .subscribe()
@@ -125,13 +128,14 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// The life of one watch.
+    /// Opens one watch and processes its events until it fails.
     async fn session(&self, reader: Option<Reader>) -> Result<Infallible, Interruption> {
         let (primary, held, asked) = (self.primary, self.mirror().revision(), Instant::now());
         let mut reader = reader.filter(|reader| reader.start <= held);
         let head = primary.head().await;
         if head.is_err() {
-            // The watch that was open during a copy may have the last revisions of a lost primary.
+            // The watch that was open during a copy may have buffered the last revisions of a lost
+            // primary.
             while let Some(reader) = reader.as_mut().filter(|reader| reader.has_more()) {
                 self.accept(reader.take().await?).await;
             }
@@ -154,8 +158,8 @@ impl<'a> Follower<'a> {
             .progress
             .send_modify(|progress| progress.error = None);
         tracing::info!(revision = %held, endpoint = primary.cluster.endpoint(), "watching the primary");
-        // Releases before 3.4.36 and 3.5.18 lose deletions to a compaction while a watch catches
-        // up.
+        // Before 3.4.36 and 3.5.18, etcd loses deletions if a compaction occurs while a watch
+        // catches up. Only the key count reveals that.
         while self.mirror().revision() < head || !self.count(primary).await? {
             self.accept(reader.take().await?).await;
         }
@@ -163,7 +167,7 @@ impl<'a> Follower<'a> {
             .progress
             .send_modify(|progress| progress.verified = Some(head));
         if self.mirror().position().index.0 == 0 {
-            // The stream of an empty primary has begun, too.
+            // Send an empty update, so that the stream of an empty primary also counts as started.
             self.send(|mirror| vec![mirror.update(Change::default())]);
         }
         loop {
@@ -171,7 +175,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Opens a watch at the held revision, and checks the events that come again.
+    /// Opens a watch at the mirror's revision, and verifies that the resent events of that revision
+    /// match the mirror.
     async fn resume(&self, held: Revision, head: Revision) -> Result<Reader, Interruption> {
         let (primary, behind) = (self.primary, head.0 - held.0);
         if behind.unsigned_abs() > self.options.catch_up_max as u64 {
@@ -192,7 +197,8 @@ impl<'a> Follower<'a> {
                 )));
             }
         }
-        // A compaction at a revision drops its deletions, and a prefix may have no event there.
+        // A compaction at a revision drops that revision's deletions, and a watched prefix may have
+        // no event there. Audit all keys instead.
         let previous = Revision(held.0 - 1);
         if !primary.sees_all_keys() || !primary.keeps(previous).await? {
             Box::pin(self.audit_all(primary)).await?;
@@ -233,7 +239,8 @@ impl<'a> Follower<'a> {
         });
     }
 
-    /// Without an answer the keys go on: they may be the last ones of a lost primary.
+    /// Returns no TTLs if the primary does not respond in time. The keys are replicated anyway, as
+    /// they may be the last writes of a lost primary.
     async fn ttls(&self, revisions: &[Revised]) -> Ttls {
         let leases = leases::in_doubt(&self.mirror(), revisions);
         if leases.is_empty() {

@@ -1,10 +1,12 @@
-//! Notices a primary that was restored from a backup, even if its keys look unchanged. IO.
+//! Detects that the primary was restored from a backup, even if its keys look unchanged. The watch
+//! source checks this before each watch, copy and poll. IO.
 //!
-//! Each revision takes an entry of the log, so the lead of the raft index over the revision never
-//! falls. A restore begins the log anew and keeps the revision, or bumps it.
+//! Each revision uses a raft entry, so the raft index minus the revision (the "lead") never
+//! decreases. A restore restarts the log, and keeps or bumps the revision.
 //!
-//! Behind a load balancer each request may reach another member, and one that lags has a short log,
-//! too. So an index counts as too low only against a linearizable read of the same member.
+//! Behind a load balancer each request may reach a different member, and a lagging member has a
+//! short log too. An index therefore counts as too low only when compared with a linearizable read
+//! from the same member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,31 +20,33 @@ use crate::client::Failure;
 use crate::etcd::ids::Revision;
 use crate::ledger::checkpoint::Checkpoint;
 
-/// A member of 3.3 raises its index after its revision, so one short log proves nothing.
+/// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
 const SHORT_LOOKS: u32 = 3;
 const LOOKS_MAX: u32 = 8;
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 impl WatchedPrimary {
-    /// From now on the primary is held to the history of this checkpoint.
+    /// Makes later checks compare the primary with the history of this checkpoint.
     pub fn expect_history_of(&self, checkpoint: &Checkpoint) {
         self.progress
             .send_modify(|progress| progress.index_lead = index_lead(checkpoint));
     }
 
-    /// Fails if the lead has fallen, and notes the present one otherwise.
+    /// Fails if the lead has decreased; otherwise records the current lead.
     pub async fn check_history(&self) -> Result<(), Interruption> {
         let known = self.progress.borrow().index_lead;
         let (mut read_from, mut short_looks) = (BTreeMap::new(), 0);
         for look in 0..LOOKS_MAX {
-            // One more read each time, so that a round robin cannot keep reads and status apart.
+            // Add one read per attempt, so that a round-robin balancer cannot always send the reads
+            // and the status request to different members.
             let mut latest = Revision(0);
             for _ in 0..=look {
                 let (member, revision) = self.head_with_member().await?;
                 read_from.insert(member, revision);
                 latest = revision;
             }
-            // The index is read between two revisions, which bound the lead from both sides.
+            // The index is read between two revisions, which give an upper and a lower bound of the
+            // lead.
             let (status, after) = (self.status().await?, self.head().await?);
             let Some(status) = status.filter(|status| status.raft_index() > 0) else {
                 return Ok(());
@@ -61,7 +65,8 @@ impl WatchedPrimary {
                     let why = "its raft log is too short for its revision";
                     return Err(Interruption::NewHistory(why.to_owned()));
                 }
-                // Old revisions would hide a short log behind the writes during the pause.
+                // Writes during the pause raise the index, which would hide a short log if compared
+                // with the old revisions.
                 read_from.clear();
                 tokio::time::sleep(LOOK_EVERY).await;
             }
@@ -72,7 +77,7 @@ impl WatchedPrimary {
         ))
     }
 
-    /// None if it is refused, as a managed service may.
+    /// Returns `None` if the request is denied, as a managed service may do.
     pub(super) async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
         let asked = self
             .cluster

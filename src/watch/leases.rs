@@ -1,7 +1,8 @@
-//! Which leases to ask the primary about, and how the answers change the state. Pure.
+//! Decides which leases the watch source queries on the primary, and turns the responses into
+//! changes. Pure.
 //!
-//! Events name a key's lease, but no grant, TTL or revoke. An id can be granted again with another
-//! TTL, though only after it has lost all its keys.
+//! An event carries the key's lease id, but grants, TTLs and revocations produce no events. An id
+//! can be granted again with a different TTL, though only after the lease has lost all its keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +11,19 @@ use super::events::Revised;
 use crate::etcd::ids::LeaseId;
 use crate::pipeline::resolve::{Change, Lease, PrimaryState};
 
-/// Seconds for a lease whose TTL the primary has not told. Few clients choose this number, so the
-/// ledger needs no other mark for the leases to ask about again.
+/// Placeholder TTL, in seconds, for a lease whose TTL is not known yet. Few clients choose this
+/// number, so the ledger needs no separate flag for the leases to query again.
 pub const UNKNOWN_TTL: i64 = 61;
-/// Known leases without keys whose TTL one poll asks for again.
+/// How many known leases without keys one poll queries again.
 const KEYLESS_MAX: usize = 1_000;
 
-/// Granted TTLs in seconds; None for a lease that has ended.
+/// Granted TTLs in seconds; `None` for a lease that has expired or was revoked.
 pub type Ttls = BTreeMap<LeaseId, Option<i64>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KnownLease {
     pub ttl: i64,
-    /// How many keys are attached to it.
+    /// The number of attached keys.
     pub keys: usize,
 }
 
@@ -47,7 +48,8 @@ pub(super) fn is_keyless(known: &KnownLeases, id: LeaseId) -> bool {
     known.get(&id).is_none_or(|lease| lease.keys == 0)
 }
 
-/// The leases that may be without keys at some point of these revisions.
+/// Returns the leases that may have no keys at some point in these revisions, and so may be new,
+/// gone, or granted again with a different TTL.
 pub(super) fn in_doubt(mirror: &Mirror, revisions: &[Revised]) -> Vec<LeaseId> {
     let mut lost = BTreeMap::<LeaseId, usize>::new();
     for event in revisions.iter().flat_map(|revised| &revised.events) {
@@ -70,7 +72,8 @@ pub(super) fn in_doubt(mirror: &Mirror, revisions: &[Revised]) -> Vec<LeaseId> {
     lost.into_keys().collect()
 }
 
-/// The leases to ask about after a list. A missing one is confirmed, as the member may lag.
+/// Returns the leases to query, given the primary's lease list. A lease that is missing from the
+/// list is queried too, because a lagging member may have served the list.
 #[must_use]
 pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
     let mut unknown: BTreeSet<LeaseId> = listed.iter().copied().collect();
@@ -87,7 +90,8 @@ pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
     asked
 }
 
-/// The news in a poll's answers. A lease with keys ends by the events that delete them.
+/// Returns the changes that a poll has found. A lease with keys is removed only by the events that
+/// delete its keys.
 #[must_use]
 pub fn polled(known: &KnownLeases, mut leases: Ttls) -> Change {
     leases.retain(|id, ttl| {

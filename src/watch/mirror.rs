@@ -1,4 +1,5 @@
-//! Turns revisions and polls into numbered updates. Pure.
+//! Tracks the primary's state for the watch source, and turns watched revisions and poll results
+//! into numbered updates for the replica. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +19,11 @@ use crate::pipeline::scope::Scope;
 
 const LEASES_PER_UPDATE: usize = 5_000;
 const USERS_PER_UPDATE: usize = 200;
-/// Of a revision whose events were not seen.
+/// The fingerprint of a revision whose events were not seen.
 const UNSEEN: Fingerprint = Fingerprint(0);
 
-/// A lower bound of the primary's raft index less its revision, if the checkpoint's history counts.
+/// Returns a lower bound of the primary's raft index minus its revision, if the checkpoint's
+/// history can be trusted.
 pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
     match checkpoint.source {
         _ if checkpoint.is_by_content() || checkpoint.resync => None,
@@ -33,7 +35,8 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
     }
 }
 
-/// Makes a checkpoint of the raft log one of a watch; its index goes on as a counter.
+/// Converts a checkpoint of the raft source into one of the watch source. The index continues as a
+/// plain counter.
 pub fn adopt(checkpoint: &mut Checkpoint) {
     checkpoint.member = MemberId(0);
     if checkpoint.source == RecordedSource::Raft {
@@ -42,7 +45,8 @@ pub fn adopt(checkpoint: &mut Checkpoint) {
     }
 }
 
-/// Splits the change of a poll, since the replica splits no numbered update.
+/// Splits the change from a poll into small parts, because the replica never splits a numbered
+/// update.
 #[must_use]
 pub fn in_parts(change: Change) -> Vec<Change> {
     let fits = |part: &Change| {
@@ -55,7 +59,7 @@ pub fn in_parts(change: Change) -> Vec<Change> {
     change.split_until(&fits)
 }
 
-/// The update after a position, in the same revision.
+/// Returns an update with the next index and the same revision as `after`.
 #[must_use]
 pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Change) -> Update {
     let position = Position {
@@ -69,16 +73,17 @@ pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Ch
     )
 }
 
-/// The primary's state after the last update that was sent. The replica's own lags by its backlog,
-/// which the primary may have compacted by then.
+/// The primary's state after the last update that was sent. The replica's state cannot be used
+/// instead: it lags by the backlog, and the primary may have compacted that revision.
 ///
-/// It exists beside the replica's state, so it keeps only what the watch needs, packed.
+/// The mirror exists in addition to the replica's state, so it keeps only what the watch needs, in
+/// packed form.
 pub struct Mirror {
-    /// The position, users and roles. It has neither keys nor leases.
+    /// The position, users and roles, without keys and leases.
     pub(super) keyless: PrimaryState,
     pub(super) keys: PackedKeys,
     pub(super) leases: KnownLeases,
-    /// Of the values that the last revision wrote; only those are compared again.
+    /// Digests of the values that the last revision wrote. No other values are compared again.
     digests: BTreeMap<Bytes, Digest>,
     fingerprint: Fingerprint,
 }
@@ -124,8 +129,8 @@ impl Mirror {
         self.position().revision
     }
 
-    /// Whether these events of the last revision are the ones that led to the state. Keys out of
-    /// scope may be missing in it, if our user could not read them then.
+    /// True if the resent events of the last revision match the mirror. Keys out of scope may be
+    /// missing from the mirror, because the user may have lacked permission to read them earlier.
     pub(super) fn recognises(&self, revised: &Revised, scope: &Scope) -> bool {
         let change = self.net_effect(
             revised
@@ -146,7 +151,8 @@ impl Mirror {
             })
     }
 
-    /// The update of the next revision. `ttls`: answers about the leases that are in doubt.
+    /// Applies the next revision and returns its update. `ttls` has the primary's responses for the
+    /// leases that `in_doubt` returned.
     pub(super) fn advance(
         &mut self,
         revised: &Revised,
@@ -198,7 +204,7 @@ impl Mirror {
         }
     }
 
-    /// An update without a new revision.
+    /// Applies a change that creates no revision, and returns its update.
     pub(super) fn update(&mut self, change: Change) -> Update {
         let update = next_update(self.position(), Some(self.fingerprint), change);
         self.apply(&update.change);
@@ -206,7 +212,7 @@ impl Mirror {
         update
     }
 
-    /// Does what [`PrimaryState::apply`] does. A lease is removed only when it has no keys.
+    /// The equivalent of [`PrimaryState::apply`]. A lease is removed only when it has no keys.
     fn apply(&mut self, change: &Change) {
         for range in change.deletes.iter() {
             let keys: Vec<_> = self.keys.range(range).collect();
@@ -247,7 +253,8 @@ impl Mirror {
         }
     }
 
-    /// The next update carries it: one of its own could cost an aligned standby a revision.
+    /// Records a compaction, which is sent with the next update. A separate update could cost an
+    /// aligned standby a revision.
     pub(super) fn compact(&mut self, compact_revision: Revision) {
         self.keyless.restore_position(Position {
             compact_revision,
@@ -303,7 +310,7 @@ mod tests {
         Mirror::new(&empty(), None)
     }
 
-    /// Creates a key with the lease, or deletes it.
+    /// A revision that creates a key with `LEASE`, or deletes the key.
     fn revised(revision: i64, key: &'static str, value: Option<&'static str>) -> Revised {
         let deletion = KeyValue {
             key: key.into(),
@@ -339,9 +346,10 @@ mod tests {
         }
     }
 
-    /// Starts with a key whose lease does not exist, and is rebuilt from the state now and then.
+    /// Starts with a key whose lease does not exist, and occasionally rebuilds the mirror from the
+    /// state.
     #[test]
-    fn it_stays_equal_to_a_state_that_applies_its_updates() {
+    fn mirror_matches_a_state_that_applies_its_updates() {
         for seed in 0..50 {
             let rng = &mut fastrand::Rng::with_seed(seed);
             let mut state = empty();
@@ -398,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ttl_that_was_not_told_is_asked_for_again() {
+    fn an_unknown_ttl_is_queried_again() {
         let mut mirror = mirror();
         mirror.advance(&revised(2, "a", Some("v")), &Ttls::new(), true);
         assert_eq!(to_poll(&mirror.leases, &[LEASE]), [LEASE]);

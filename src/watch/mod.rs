@@ -1,4 +1,6 @@
-//! The source for a primary that cannot have a learner: its client API alone.
+//! The watch source: replicates a primary that cannot have a learner, using only its client API.
+//! This directory contains the watch reader, the polls for data that produces no events, the full
+//! copy, and the mirror that turns events and polls into updates.
 //!
 //! ```text
 //! watch --reader--> whole revisions --+
@@ -8,10 +10,11 @@
 //! ```
 //!
 //! 1. Every revision has an event, so a watch of all keys shows each lost revision as a gap.
-//! 2. A watch starts at the last revision that is held, not after it: the repeated events prove
-//!    that the history is the same, and a compaction there cannot hide half of the next one.
-//! 3. A watch is always read, or closed. A member serves one that is behind under the lock that
-//!    all writes need, so a long way back is made by a copy.
+//! 2. A watch starts at the last replicated revision, not after it. The resent events prove that
+//!    the history is the same, and a compaction at the start revision cannot hide part of the next
+//!    revision.
+//! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
+//!    that all writes need, so a standby that is far behind gets a full copy instead.
 
 mod copy;
 mod events;

@@ -1,8 +1,8 @@
-//! Notices endpoints that show only a namespace of the cluster. IO.
+//! Detects endpoints that expose only a namespace of the cluster. IO.
 //!
 //! `etcd grpc-proxy --namespace` hides other tenants from reads and watches, and strips the prefix.
-//! Revisions and snapshots remain those of the whole cluster. So a snapshot must be verified
-//! against a read, and a revision without an event need not be a lost one.
+//! Revisions and snapshots are still those of the whole cluster. A snapshot must therefore be
+//! verified against a read, and a revision without an event is not necessarily lost.
 
 use std::fs::File;
 
@@ -19,7 +19,7 @@ use crate::snapshot::Contents;
 const SAMPLE_KEYS: i64 = 16;
 const PAGE_KEYS: i64 = 1_000;
 
-/// Reads the first keys, and the number of all.
+/// Reads the first keys and the total key count.
 pub(super) async fn sample(cluster: &Cluster, options: GetOptions) -> Result<GetResponse, Failure> {
     let all = all_keys();
     let options = options
@@ -29,8 +29,9 @@ pub(super) async fn sample(cluster: &Cluster, options: GetOptions) -> Result<Get
     cluster.get_large(all.start(), options).await
 }
 
-/// Compares a snapshot with a read at its revision. That revision may be compacted by now, or the
-/// primary lost: then one key in common with an `earlier` read shows that no prefix is stripped.
+/// Compares a snapshot with a read at the snapshot's revision. That revision may be compacted by
+/// now, or the primary lost; then one key in common with an `earlier` read proves that no prefix is
+/// stripped.
 pub(super) async fn verify(
     cluster: &Cluster,
     options: GetOptions,
@@ -62,7 +63,7 @@ pub(super) async fn verify(
     })
 }
 
-/// Verifies the snapshot of a member that may have no quorum.
+/// Verifies a saved snapshot with a serializable read, as its member may have no quorum.
 pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interruption> {
     let contents = contents_of(file).await;
     let contents = contents.map_err(|why| Interruption::Snapshot(why.to_string()))?;
@@ -76,8 +77,8 @@ pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interrupt
 }
 
 impl WatchedPrimary {
-    /// For a revision that had no event: fails if it changed no key that reads show either. Reads
-    /// all keys for that, unless there are more than `keys_max`.
+    /// Checks a revision that had no event, and fails if reads show no change at that revision
+    /// either. Reads all keys to find out, and skips the check if there are more than `keys_max`.
     pub(super) async fn check_visible(
         &self,
         revision: Revision,

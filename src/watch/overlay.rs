@@ -1,8 +1,9 @@
-//! One state of the keyspace from pages that were each read at another revision. Pure.
+//! Merges pages that were each read at a different revision with the events of a watch, giving the
+//! keyspace at one revision. Used for a copy without a snapshot. Pure.
 //!
-//! A watch is open since before the first page. A key with an event is as its last event says; a
-//! key without one has not changed, so any page is right about it. Pages pinned to one revision
-//! would be simpler, but a compaction ends them.
+//! The watch is opened before the first page. A key with events has the state of its last event; a
+//! key without events has not changed, so any page has its correct state. Pinning all pages to one
+//! revision would be simpler, but fails when that revision is compacted.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,14 @@ use bytes::Bytes;
 use crate::etcd::ids::Revision;
 
 pub(super) struct Overlay<T> {
-    /// None for a key that an event has deleted.
+    /// `None` for a key that an event has deleted.
     keys: BTreeMap<Bytes, Option<T>>,
     watched: Revision,
     read: Revision,
 }
 
 impl<T> Overlay<T> {
-    /// The watch delivers everything after `start`.
+    /// The watch must deliver every revision after `start`.
     pub(super) fn new(start: Revision) -> Self {
         Self {
             keys: BTreeMap::new(),
@@ -39,7 +40,8 @@ impl<T> Overlay<T> {
         self.keys.extend(events);
     }
 
-    /// The revision of the state after the last page; none while a page is ahead of the watch.
+    /// The revision of the merged state once the last page is added. `None` while a page is ahead
+    /// of the watch.
     pub(super) fn revision(&self) -> Option<Revision> {
         (self.watched >= self.read).then_some(self.watched)
     }

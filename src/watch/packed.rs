@@ -1,8 +1,9 @@
-//! A sorted map from keys to their revisions, in a fraction of the memory of a `BTreeMap`. Pure.
+//! A sorted map from keys to their revisions, which needs a fraction of the memory of a `BTreeMap`.
+//! The mirror stores the primary's keys in it. Pure.
 //!
-//! Neighbouring keys share one allocation, a chunk, which is filed under a base key that is not
-//! above any of them. An entry consists of varints and omits the prefix shared with the base, so
-//! it can be replaced without decoding the others.
+//! Adjacent keys share one allocation, a chunk, which is indexed by a base key that is not greater
+//! than any of them. An entry consists of varints and omits the prefix shared with the base, so it
+//! can be replaced without decoding the others.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use prost::encoding::encode_varint;
 use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 
-/// A chunk is split when it has twice as many entries.
+/// A chunk is split when it reaches twice this many entries.
 const CHUNK_KEYS: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl PackedKeys {
             .take_while(|(key, _)| range.contains(key))
     }
 
-    /// Writes a key, or removes it with None. Returns its previous state.
+    /// Sets a key, or removes it if `state` is `None`. Returns the previous state.
     pub(super) fn set(&mut self, key: &[u8], state: Option<KeyState>) -> Option<KeyState> {
         let (base, chunk) = self.chunk_of(key).unwrap_or_default();
         let (place, old) = find(base, chunk, key);
@@ -110,7 +111,8 @@ impl PackedKeys {
     }
 }
 
-/// The bytes of a key's entry in a chunk with its state, or the empty place where it belongs.
+/// Returns the byte range and state of a key's entry in a chunk, or the empty range at which to
+/// insert the key.
 fn find(base: &[u8], chunk: &[u8], key: &[u8]) -> (Range<usize>, Option<KeyState>) {
     let mut at = 0;
     for entry in entries(base, chunk) {

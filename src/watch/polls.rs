@@ -1,4 +1,5 @@
-//! Asks the primary for the things that no event shows, and audits the mirror's keys. IO.
+//! Polls the primary for changes that produce no events (leases, users, compactions), and audits
+//! the mirror's keys. Runs alongside the watch. IO.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -17,18 +18,19 @@ use crate::pipeline::resolve::Change;
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// An audit makes a member read all values, so it is rare and slow.
+/// An audit makes a member read all values, so it runs rarely and is throttled.
 const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
 const AUDIT_PAGE_KEYS: usize = 1_000;
 const AUDIT_PAUSE: Duration = Duration::from_millis(250);
 const NOT_LISTED: &str =
     "leases without keys are not replicated: the primary does not list them for --primary-user";
 
-/// A warning, if a part could not be had.
+/// The result of a poll, with a warning if some data was unavailable.
 type Polled = Result<Option<String>, Interruption>;
 
 impl Follower<'_> {
-    /// Returns when the mirror is found to differ from the primary.
+    /// Polls until the mirror is found to differ from the primary, or the primary has a new
+    /// history.
     pub(super) async fn poll(&self, users: &mut Users) -> Interruption {
         let Err(end) = tokio::select! {
             end = Box::pin(self.keep_leases()) => end,
@@ -90,7 +92,7 @@ impl Follower<'_> {
         }
     }
 
-    /// Shows the outcome of a poll; the pause until the next one.
+    /// Publishes the outcome of a poll, and returns the pause until the next poll.
     fn note(
         &self,
         primary: &WatchedPrimary,
@@ -116,8 +118,8 @@ impl Follower<'_> {
         Ok(pause)
     }
 
-    /// Waits for a watch that has checked the primary's history: the users of a restored primary
-    /// must not reach the standby.
+    /// Waits until a watch has verified the primary's history: the users of a restored primary must
+    /// not reach the standby.
     async fn verified(&self) {
         while self.primary.progress.borrow().verified.is_none() {
             sleep(LOOK_EVERY).await;
@@ -162,7 +164,7 @@ impl Follower<'_> {
         Ok(users.warning.clone())
     }
 
-    /// Counts the keys, and finds compactions.
+    /// Compares the key count and detects compactions.
     async fn poll_keys(&self, primary: &WatchedPrimary) -> Polled {
         self.verified().await;
         primary.check_history().await?;
@@ -175,7 +177,7 @@ impl Follower<'_> {
         Ok(None)
     }
 
-    /// Compares the number of keys; false if the mirror's revision is compacted.
+    /// Fails if the key counts differ. Returns false if the mirror's revision is compacted.
     pub(super) async fn count(&self, primary: &WatchedPrimary) -> Result<bool, Interruption> {
         let (revision, ours) = {
             let mirror = self.mirror();
@@ -189,7 +191,7 @@ impl Follower<'_> {
         }
     }
 
-    /// Audits all keys at once, while the mirror stands still.
+    /// Audits all keys without pausing. The mirror must not advance meanwhile.
     pub(super) async fn audit_all(&self, primary: &WatchedPrimary) -> Result<(), Interruption> {
         let mut rest = Some(primary.range.clone());
         while let Some(range) = rest {
@@ -204,8 +206,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Compares revisions and versions of the first keys of a range. Returns the rest, which is all
-    /// of it if the mirror's revision is compacted.
+    /// Compares the revisions and versions of the first page of keys in a range. Returns the
+    /// remaining range, which is the whole range if the mirror's revision is compacted.
     async fn audit(
         &self,
         primary: &WatchedPrimary,

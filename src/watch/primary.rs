@@ -1,4 +1,5 @@
-//! The watched cluster, and the reads that go with a watch. IO.
+//! The watch source's client for the primary: connections, the range that the user may read, and
+//! the reads that accompany a watch. IO.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,20 +25,20 @@ pub struct WatchedPrimary {
     pub id: ClusterId,
     pub cluster: Arc<Cluster>,
     pub progress: watch::Sender<Progress>,
-    /// The watch is closed when this much is received and not yet written.
+    /// The watch is closed when more than this many bytes are received but not yet written.
     pub held_bytes_max: usize,
-    /// The largest snapshot, or sum of pages, that is written to a file.
+    /// Size limit for a snapshot, or for all pages of a copy, written to a file.
     pub snapshot_bytes_max: u64,
-    /// The endpoints are known to show only a namespace, so snapshots are of no use.
+    /// The endpoints are known to expose only a namespace, so snapshots cannot be used.
     pub is_namespace: bool,
     client: Client,
     pub(super) scope: Scope,
-    /// All keys, or the least range around the scope for a user who may not read all.
+    /// All keys, or the smallest range that covers the scope if the user may not read all keys.
     pub(super) range: KeyRange,
 }
 
 impl WatchedPrimary {
-    /// Tries each endpoint once, and finds out which keys our user may read.
+    /// Tries each endpoint once, and determines which keys the user may read.
     pub async fn meet(client: &Client, scope: &Scope) -> Result<Self, Interruption> {
         let cluster = client.cluster(Role::PRIMARY, Duration::ZERO);
         let mut found = readable(&cluster, scope).await;
@@ -73,7 +74,8 @@ impl WatchedPrimary {
         })
     }
 
-    /// With a connection of its own: over TLS, large reads starve a watch (etcd issue 15402).
+    /// Returns a clone with its own connection: over TLS, large reads starve a watch on the same
+    /// connection (etcd issue 15402).
     #[must_use]
     pub(super) fn beside(&self) -> Self {
         Self {
@@ -82,7 +84,7 @@ impl WatchedPrimary {
         }
     }
 
-    /// A new connection, which begins at the endpoint in use.
+    /// Returns a new connection that tries the current endpoint first.
     pub(super) fn connect(&self) -> Cluster {
         let mut client = self.client.clone();
         client
@@ -96,7 +98,7 @@ impl WatchedPrimary {
         self.range == all_keys() && !self.is_namespace
     }
 
-    /// The guarantees that are missing if not all keys can be read.
+    /// Describes the guarantees that are lost if not all keys are visible.
     #[must_use]
     pub fn limits(&self) -> Option<&'static str> {
         if self.is_namespace {
@@ -111,12 +113,13 @@ impl WatchedPrimary {
         )
     }
 
-    /// The revision by a linearizable read.
+    /// Returns the primary's current revision, from a linearizable read.
     pub async fn head(&self) -> Result<Revision, Interruption> {
         Ok(self.head_with_member().await?.1)
     }
 
-    /// The same with the member that responded, which has every entry committed before the call.
+    /// Like `head`, but also returns the responding member. That member has every entry committed
+    /// before the call.
     pub(super) async fn head_with_member(&self) -> Result<(MemberId, Revision), Interruption> {
         let counted = GetOptions::new().with_count_only();
         let response = self.cluster.get(self.range.start(), counted).await?;
@@ -130,15 +133,15 @@ impl WatchedPrimary {
         Ok((member_of(Some(header)), Revision(header.revision())))
     }
 
-    /// Looks for a freeze, which no event shows. Also keeps the lag known while no watch is open,
-    /// so that a long comparison is not taken for a primary out of reach.
+    /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is
+    /// open, so that a long comparison is not mistaken for an unreachable primary.
     pub async fn keep_contact(&self) -> Infallible {
         let primary = self.beside();
         loop {
             tokio::time::sleep(CONTACT_EVERY).await;
             let asked = Instant::now();
             let (Ok(head), Ok(status)) = tokio::join!(primary.head(), primary.status()) else {
-                // The watch reports a primary that does not answer.
+                // The watch reports an unreachable primary.
                 primary.cluster.leave_endpoint();
                 continue;
             };
@@ -154,12 +157,12 @@ impl WatchedPrimary {
         }
     }
 
-    /// Opens a watch and closes it; the revision then.
+    /// Checks that a watch can be opened, and returns the revision at which it opened.
     pub async fn try_watch(&self) -> Result<Revision, Interruption> {
         Ok(self.open_watch(None).await?.1)
     }
 
-    /// Tells a watch that does not open from a primary that does not respond at all.
+    /// Distinguishes a watch that fails to open from a primary that does not respond at all.
     pub(super) async fn open_watch(
         &self,
         from: Option<Revision>,
@@ -177,7 +180,7 @@ impl WatchedPrimary {
         }
     }
 
-    /// None if the revision is compacted.
+    /// Returns `None` if the revision is compacted.
     pub(super) async fn read_at(
         &self,
         range: &KeyRange,
@@ -193,7 +196,7 @@ impl WatchedPrimary {
         }
     }
 
-    /// The number of watched keys; none if the revision is compacted.
+    /// Returns the number of watched keys, or `None` if the revision is compacted.
     pub async fn count_at(&self, revision: Revision) -> Result<Option<usize>, Failure> {
         let answer = self
             .read_at(&self.range, revision, GetOptions::new().with_count_only())
@@ -218,8 +221,9 @@ impl WatchedPrimary {
         Ok(revision.0 > 0 && self.read_at(&key, revision, counted).await?.is_some())
     }
 
-    /// The compact revision, as far as it lies between the two. No request names it but a watch
-    /// from the past, which makes the member read its whole history if nothing is compacted.
+    /// Finds the compact revision by binary search between `known` and `held`. Only a watch from a
+    /// past revision would report it directly, and that makes the member read its whole history if
+    /// nothing is compacted.
     pub(super) async fn compact_revision(
         &self,
         known: Revision,
@@ -245,8 +249,8 @@ pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
     MemberId(header.map_or(0, ResponseHeader::member_id))
 }
 
-/// Linearizable: a member may lag, and grpc-proxy serves other reads from a cache shared by all
-/// users.
+/// Uses a linearizable read: a member may lag, and grpc-proxy serves serializable reads from a
+/// cache that all users share.
 async fn count(cluster: &Cluster, range: &KeyRange) -> Result<u64, Failure> {
     let options = GetOptions::new()
         .with_range(range.request_end())
@@ -267,7 +271,7 @@ async fn readable(cluster: &Cluster, scope: &Scope) -> Result<KeyRange, Failure>
         Err(failure) if failure.is_denied() => failure,
         counted => return counted.map(|_| all_keys()),
     };
-    // Several watches would have no common order, and would tear revisions apart.
+    // Use one range: separate watches have no common order, and would split revisions.
     let parts = scope.parts().map(|(part, _)| part.clone());
     let hull = parts.reduce(|hull, part| hull.hull(&part)).ok_or(denied)?;
     count(cluster, &hull).await?;

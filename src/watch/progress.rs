@@ -1,4 +1,5 @@
-//! How far a watch is, and how much of it the standby lacks. Pure; times are arguments.
+//! The state that the tasks of the watch source share and the status reports: the primary's
+//! revision, the buffered revisions, poll results and counters. Pure; times are arguments.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -10,26 +11,26 @@ use crate::etcd::ids::{RaftIndex, Revision};
 pub enum Poll {
     #[default]
     Pending,
-    /// With a warning if a part could not be had.
+    /// With a warning if some data was unavailable.
     Done(Option<String>),
     Failed(String),
 }
 
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// The primary's latest revision that is known.
+    /// The primary's latest known revision.
     pub head: Revision,
     pub heard: Option<Instant>,
     /// Why no watch is open.
     pub error: Option<String>,
-    /// The open watch has caught up to here, and the count of keys was right.
+    /// The open watch has caught up to this revision, and the key count matched.
     pub verified: Option<Revision>,
-    /// A command waits for the next poll of the users.
+    /// A command is waiting for the next poll of users and roles.
     pub is_poll_asked: bool,
-    /// A lower bound of the primary's raft index less its revision.
+    /// A lower bound of the primary's raft index minus its revision.
     pub index_lead: Option<i64>,
     pub is_frozen: bool,
-    /// The last update that changed users.
+    /// The index of the last update that changed users.
     pub users_changed: RaftIndex,
     pub leases: Poll,
     pub users: Poll,
@@ -39,9 +40,9 @@ pub struct Progress {
     pub interruptions: u64,
     pub gaps: u64,
     pub comparisons: u64,
-    /// Received revisions that are not in the standby, with their size.
+    /// Revisions that are received but not yet in the standby, with arrival time and size.
     held: VecDeque<(Revision, Instant, usize)>,
-    /// Revisions that linearizable reads named, and that are not in the standby.
+    /// Revisions that linearizable reads have reported and that are not yet in the standby.
     named: VecDeque<(Revision, Instant)>,
 }
 
@@ -56,13 +57,14 @@ impl Progress {
 
     pub(super) fn note_received(&mut self, revision: Revision, bytes: usize, now: Instant) {
         self.head = self.head.max(revision);
-        // A read that fails closes the watch within seconds, so events count as a sign of life.
+        // A failed read closes the watch within seconds, so an event counts as contact with the
+        // primary.
         self.heard = Some(now);
         self.held.push_back((revision, now, bytes));
         self.held_bytes += bytes;
     }
 
-    /// Revisions up to this one are out of memory.
+    /// Records that the revisions up to `revision` are no longer buffered.
     pub(super) fn release(&mut self, revision: Revision) {
         let count = self
             .held
@@ -72,7 +74,8 @@ impl Progress {
         self.held_bytes -= self.held.drain(..count).map(|held| held.2).sum::<usize>();
     }
 
-    /// The standby holds this revision. Returns since when it has lacked a later one.
+    /// Records that the standby has reached `revision`. Returns when the oldest unreplicated
+    /// revision became known.
     pub fn note_durable(&mut self, revision: Revision) -> Option<Instant> {
         self.release(revision);
         self.named.retain(|named| named.0 > revision);

@@ -1,5 +1,6 @@
-//! Reads one watch in a task that never waits for the standby, and closes it when it falls behind
-//! or stalls. IO.
+//! Reads one watch in a task that never waits for the standby, and closes the watch when it falls
+//! behind or stalls. A linearizable read every second shows which revision the watch must reach.
+//! IO.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -16,28 +17,29 @@ use crate::etcd::ids::Revision;
 use crate::etcd::version::Version;
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// A watch that owes a revision and sends nothing for so many reads is given up.
+/// A watch that is behind and delivers nothing for this many reads is abandoned.
 const SILENT_READS_MAX: u32 = 15;
-/// Few keys are cheap to read, so a revision that they lack is looked for after so many reads.
+/// After this many reads, check for a namespace if there are at most `FEW_KEYS` keys, which are
+/// cheap to read.
 const SILENT_READS_EARLY: u32 = 2;
 const FEW_KEYS: usize = 10_000;
-/// A watch that is this much further behind than at its start is losing ground.
+/// A watch that has fallen this many revisions further behind than at its start is abandoned.
 const SLIPPED_MAX: i64 = 20_000;
-/// grpc-proxy drops progress requests, and logs an error for each. None is sent once reads have had
-/// to stand in so often.
+/// grpc-proxy drops progress requests and logs an error for each. No more are sent after reads have
+/// had to substitute for the response this many times.
 const UNANSWERED_MAX: u32 = 3;
 const TAKEN_MAX: usize = 1_000;
 
 /// An open watch. Dropping it closes the watch.
 pub struct Reader {
-    /// The revision after which it delivers everything.
+    /// The watch delivers every revision after this one.
     pub(super) start: Revision,
     revisions: mpsc::UnboundedReceiver<Revised>,
     task: AbortOnDropHandle<Result<Infallible, Interruption>>,
 }
 
 impl Reader {
-    /// Watches from a revision on, which comes again, or from now on.
+    /// Watches from revision `from`, whose events etcd resends, or from the current revision.
     pub(super) async fn open(
         primary: &WatchedPrimary,
         from: Option<Revision>,
@@ -74,8 +76,8 @@ impl Reader {
         !self.revisions.is_empty() || self.revisions.is_closed()
     }
 
-    /// At least one revision; after the last one, why the watch has ended. Cancel safe. Not to be
-    /// called again after an error.
+    /// Returns at least one revision or, after the last one, the error that ended the watch. Cancel
+    /// safe. Must not be called again after an error.
     pub(super) async fn take(&mut self) -> Result<Vec<Revised>, Interruption> {
         let mut revisions = Vec::new();
         if self.revisions.recv_many(&mut revisions, TAKEN_MAX).await > 0 {
@@ -100,11 +102,11 @@ struct Task {
     start: Revision,
     behind_max: i64,
     trusts_progress: bool,
-    /// A progress request of this watch has been answered.
+    /// The server has responded to a progress request on this watch.
     has_progress: bool,
-    /// How often a read has stood in for that answer.
+    /// How often a read has substituted for a progress response.
     unanswered: u32,
-    /// The number of keys that the last such read found, at its revision.
+    /// The revision and key count of the last such read.
     counted: Option<(Revision, usize)>,
     sender: mpsc::UnboundedSender<Revised>,
 }
@@ -135,7 +137,7 @@ impl Task {
                     primary.progress.send_modify(|progress| progress.note_head(head, asked));
                     self.keep_up(&mut watch, head, silent_reads).await?;
                     silent_reads = if head > self.sequence.last { silent_reads + 1 } else { 0 };
-                    // Soon enough that a quiet prefix does not count as lagging.
+                    // Read again sooner, so that an idle prefix does not count as lagging.
                     let needs_read = !self.sequence.is_dense && !self.has_progress;
                     let is_urgent = needs_read && silent_reads == 1;
                     next_head.set(head_after(if is_urgent { ASK_EVERY / 2 } else { ASK_EVERY }));
@@ -172,13 +174,14 @@ impl Task {
                 .map(|event| event.key.len() + event.value.len())
                 .sum();
             self.primary.progress.send_modify(|progress| {
-                // A repeated revision that filled the buffer would close every new watch.
+                // Do not count the resent revision: if it filled the buffer, it would close every
+                // new watch.
                 if revised.revision > self.start {
                     progress.note_received(revised.revision, revised.bytes(), now);
                 }
                 progress.received_bytes += payload as u64;
             });
-            // The task is aborted together with the receiver.
+            // Dropping the `Reader` aborts this task along with the receiver.
             let _aborted = self.sender.send(revised);
         }
         match self.primary.progress.borrow().held_bytes > self.primary.held_bytes_max {
@@ -187,7 +190,7 @@ impl Task {
         }
     }
 
-    /// Makes sure that the watch is on its way to the revision that a read has named.
+    /// Checks that the watch is advancing towards `head`, the revision that a read has returned.
     async fn keep_up(
         &mut self,
         watch: &mut Watch,
@@ -231,8 +234,8 @@ impl Task {
         Ok(())
     }
 
-    /// No key of the prefix is newer than the last event, and none is gone. The member reads them
-    /// all for this.
+    /// True if no key of the prefix was written or deleted since the last event. The member has to
+    /// read all of the prefix's keys for this check.
     async fn is_unchanged(&mut self, head: Revision) -> Result<bool, Interruption> {
         let (primary, last) = (&self.primary, self.sequence.last);
         let newer = GetOptions::new()

@@ -1,8 +1,8 @@
-//! Reads the primary's users and roles. IO.
+//! Polls the primary's users, roles and password hashes for the watch source. IO.
 //!
-//! Each request about them is an entry of the primary's log, and password hashes are only in a
-//! snapshot. So lists are read only if the auth revision has moved or cannot be asked for, and
-//! snapshots are spaced by their size.
+//! Each auth request is an entry in the primary's raft log, and password hashes are available only
+//! from a snapshot. The lists are therefore read only if the auth revision has changed or is
+//! unavailable, and the interval between snapshots grows with their size.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,25 +21,26 @@ use crate::snapshot::{self, bbolt::PageSource as _};
 pub const NOT_ROOT: &str = "users, roles and passwords are not replicated, and this stream does not \
     enable auth on the standby: give --primary-user role root";
 pub const NOT_SHARED: &str = "are not copied by a shared stream";
-/// Matches no hash, so the standby reports the user as one who cannot log in.
+/// Matches no hash, so the standby's status lists the user as unable to log in.
 const UNREAD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub struct Users {
     folder: PathBuf,
     has_listed: bool,
-    /// When the last snapshot was tried, and the pause after it.
+    /// When the last snapshot was attempted, and the pause that must follow.
     tried: Option<(Instant, Duration)>,
-    /// Why it failed.
+    /// Why the last snapshot failed.
     failed: Option<String>,
-    /// Why passwords may be old.
+    /// Why passwords may be outdated.
     pub warning: Option<String>,
-    /// The least pause until the next poll: a second for each entry that this one cost.
+    /// The minimum pause until the next poll: one second for each raft entry that the last poll
+    /// cost.
     pub(super) pause: Duration,
 }
 
 impl Users {
-    /// Snapshots are kept in `folder` while they are read.
+    /// Snapshots are stored in `folder` while they are read.
     #[must_use]
     pub fn new(folder: PathBuf) -> Self {
         Self {
@@ -52,14 +53,15 @@ impl Users {
         }
     }
 
-    /// The next change gets its snapshot at once.
+    /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
     pub fn hurry(&mut self) {
         if let (Some((_, pause)), None) = (&mut self.tried, &self.failed) {
             *pause = Duration::ZERO;
         }
     }
 
-    /// The users now. Until a snapshot is read, passwords and revision stay those of `known`.
+    /// Returns the current users and roles. Until a snapshot is read, the passwords and the auth
+    /// revision remain those of `known`.
     pub async fn read(
         &mut self,
         primary: &WatchedPrimary,
@@ -68,11 +70,12 @@ impl Users {
         let status = primary.cluster.auth_status().await?;
         (self.warning, self.pause) = (None, Duration::ZERO);
         let is_current = status == Some((known.is_enabled(), known.revision()));
-        // Another history can have the same auth revision, so the lists are read at least once.
+        // A different history can have the same auth revision, so the lists are read at least once.
         if is_current && self.has_listed {
             return Ok(known.clone());
         }
-        // One connection, so that the snapshot is no older than the lists, unless it is balanced.
+        // Use one connection, so that the snapshot is no older than the lists (unless a load
+        // balancer spreads the requests).
         let mut member = Etcd::new(primary.connect());
         let mut store = read_users(&mut member).await?;
         store.enabled = match status {
@@ -102,7 +105,7 @@ impl Users {
                 .snapshot(member.cluster(), primary.snapshot_bytes_max)
                 .await
             {
-                // From a member that lags: the next poll tries again.
+                // The snapshot is from a lagging member; the next poll retries.
                 Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),
                 Err(why) => (self.tried, self.failed) = (Some((Instant::now(), MINUTE)), Some(why)),
@@ -117,7 +120,8 @@ impl Users {
         Ok(listed)
     }
 
-    /// Without an auth revision a new password shows nowhere, so snapshots are also taken blindly.
+    /// Without an auth revision a password change is invisible, so snapshots are also taken
+    /// periodically.
     fn is_due(&self, has_changed: bool) -> bool {
         self.tried.is_none_or(|(at, pause)| {
             at.elapsed()
@@ -135,7 +139,7 @@ impl Users {
             file.map_err(|error| format!("cannot write to {}: {error}", self.folder.display()))?;
         let saved = save(member, &file, bytes_max).await;
         let database = saved.map_err(|why| format!("cannot save a snapshot: {why}"))?;
-        // A second for each megabyte.
+        // One second per megabyte.
         let pause = Duration::from_micros(database.size()).min(60 * MINUTE);
         (self.tried, self.failed) = (Some((Instant::now(), pause)), None);
         snapshot::auth(database).map_err(|error| with_causes(&error))
@@ -159,7 +163,7 @@ fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
         );
     }
     for (name, permissions) in store.roles {
-        // For role root etcd answers with a permission that it does not store.
+        // For the role root, etcd returns a permission that it does not store.
         let role = match name.as_str() {
             "root" => known.roles().get(&name).cloned().unwrap_or_default(),
             _ => Role::new(permissions),
@@ -169,7 +173,8 @@ fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
     auth
 }
 
-/// The change from a state's users to these. A ledger has only the digest of a hash.
+/// Returns the change from the users and roles in `state` to `new`. Passwords are compared by
+/// digest, because a ledger stores only the digest of a hash.
 #[must_use]
 pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
     let known = state.auth();

@@ -1,7 +1,8 @@
-//! Compares a tree with its keys while both change. IO.
+//! Compares a ZooKeeper tree with its keys in the standby while both change, for the `check`
+//! command. IO.
 //!
 //! ZooKeeper cannot be read at an earlier zxid, so a change in flight looks like a difference. A
-//! path counts only if it differs each time that it is read again within some seconds.
+//! path is reported only if it still differs on every reread within a few seconds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,13 +24,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Finding {
-    /// A node without its key.
+    /// A node that has no key.
     Missing,
-    /// A key of the stream without its node.
+    /// A key of the stream that has no node.
     Extra,
     Value,
     Unreadable,
-    /// Another writer's key in the place of a node's.
+    /// Another writer's key occupies the node's path.
     Shadowed,
     /// A key without a node that has a lease or belongs to another stream.
     Foreign,
@@ -74,8 +75,8 @@ impl From<Disconnect> for Fatal {
     }
 }
 
-/// Compares everything; a difference has `patience` to go away. Without a stream it is a preview:
-/// the keys that a first copy would adopt count as equal.
+/// Compares the whole scope, and rereads each difference for up to `patience`. Without a stream
+/// this is a preview: the keys that a first copy would adopt count as equal.
 pub async fn compare(
     ensemble: &Ensemble,
     standby: &Cluster,
@@ -139,7 +140,7 @@ fn having(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -
     wanted.map(|(key, _)| key.clone()).collect()
 }
 
-/// The nodes that exist at these paths, and with a scope those below them.
+/// Reads the nodes at these paths and, if `below` is set, their descendants in that scope.
 async fn read(
     session: &mut ZooKeeperSession,
     paths: &[Bytes],
@@ -172,7 +173,7 @@ async fn read(
     Ok(tree)
 }
 
-/// The unclaimed keys without a node, and those in the place of one.
+/// Returns the unclaimed keys that have no node, and the unclaimed keys that shadow a node.
 pub async fn leftovers(
     standby: &Cluster,
     stream: &str,

@@ -1,4 +1,5 @@
-//! Follows a tree: connects, reads, writes, and connects again. IO.
+//! The main loop of the ZooKeeper source: connects, performs the mirror's reads, writes the changes
+//! to the standby, serves operator requests, and reconnects after errors. IO.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,13 +23,14 @@ use crate::replica::standby::Etcd;
 use crate::replica::standby::shared::{Adoption, Copies, Sample};
 use crate::replica::{self, Replica};
 
-/// The longest wait for an event: holds end, and deleted keys are put back, without one.
+/// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
 const IDLE: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
-/// After this time without a session, one is accepted from a server that is behind our zxid.
+/// After this long without a session, a server that is behind the last seen zxid is accepted.
 const INSIST_FOR: Duration = Duration::from_secs(5);
-/// A session with another tree is given up this often, in case the name leads back to ours.
+/// A session that shows a different tree is dropped after this time, in case the server name
+/// resolves to the original ensemble again.
 const DOUBTED_SESSION: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +41,9 @@ enum Interruption {
     Standby(#[from] replica::CommitError),
 }
 
-/// Follows until the standby cannot be written. It may be dropped at any time, with the replica:
-/// each write is guarded, and the next process compares everything.
+/// Replicates until a write to the standby fails. The future may be dropped at any time, together
+/// with the replica: each write is guarded by the checkpoint, and the next instance compares the
+/// whole tree.
 pub async fn follow(
     settings: &ZooKeeperSettings,
     replica: &mut Replica<Etcd>,
@@ -90,7 +93,8 @@ struct Follower<'a> {
     settings: &'a ZooKeeperSettings,
     replica: &'a mut Replica<Etcd>,
     mirror: Mirror,
-    /// The same moment on both clocks: a step of the system's clock must not end a hold.
+    /// The start time on the monotonic clock and on the system clock: a jump of the system clock
+    /// must not end a hold.
     started: (Instant, Duration),
     fenced: Instant,
     backoff: Backoff,
@@ -98,7 +102,7 @@ struct Follower<'a> {
     show: &'a (dyn Fn(&ZooKeeperView) + Sync),
 }
 
-/// True once in each period; never for a period of zero.
+/// Returns true once per period; never if the period is zero.
 fn is_due(last: &mut Instant, period: Duration) -> bool {
     let is_due = !period.is_zero() && last.elapsed() >= period;
     if is_due {
@@ -233,7 +237,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// The work in the standby that no event calls for.
+    /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
+    /// serving operator requests.
     async fn tend_standby(&mut self) -> Result<(), replica::CommitError> {
         Box::pin(self.replica.check_some(None, &CancellationToken::new())).await?;
         self.mirror.rewrite(self.replica.take_damaged());
@@ -247,7 +252,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// The inner error leaves the request open.
+    /// Serves one operator request. On an inner error the request stays pending.
     async fn serve_request(&mut self) -> Result<Result<(), Failure>, replica::CommitError> {
         let options = self.replica.options().clone();
         let (stream, cluster) = (&options.stream, self.replica.standby().cluster());

@@ -1,7 +1,9 @@
-//! Decides when the keys of missing nodes may be deleted. Pure; the time is an argument.
+//! Guards against mass deletion: decides when the mirror may delete the keys of missing nodes. A
+//! "hold" postpones deletions after more than half of the nodes vanish within a minute. Pure; the
+//! time is an argument.
 //!
-//! It looks at how many nodes are left, not at how many went: a rolling deployment replaces every
-//! provider within a minute and is no emergency.
+//! The guard counts the remaining nodes, not the deleted ones: a rolling deployment replaces every
+//! Dubbo provider within a minute and is harmless.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,16 +11,18 @@ use std::time::Duration;
 use crate::ledger::checkpoint::zookeeper::{Census, Hold};
 
 const WINDOW: Duration = Duration::from_secs(60);
-/// The loss of so few nodes is never held back.
+/// Losing at most this many nodes never delays deletions.
 const FEW: u64 = 10;
 /// Sessions expire in waves, one `tickTime` (2 s) apart. A trend is over after a longer pause.
 const PAUSE: Duration = Duration::from_secs(3);
 /// The waves of one outage take a third of a session timeout, which is 40 s at most by default.
 const FALL_MAX: Duration = Duration::from_secs(15);
-/// A longer time without a count is an outage. Providers get a window to register after it.
+/// A longer gap between two counts is an outage. Providers get a grace period afterwards to
+/// register again.
 const OUTAGE: Duration = Duration::from_secs(10);
 
-/// True if more than one in `share` of the nodes of any kind are gone.
+/// True if the count of any kind of node has dropped by more than `1 / share`, and by more than
+/// `FEW`.
 fn has_lost(before: Census, now: Census, share: u64) -> bool {
     let pairs = [
         (before.nodes, now.nodes),
@@ -37,7 +41,7 @@ fn highest(one: Census, other: Census) -> Census {
     }
 }
 
-/// The lowest count of a fall, or the highest of a recovery.
+/// The lowest count of a decline, or the highest count of a recovery.
 #[derive(Clone, Copy, Debug)]
 struct Trend {
     began: Duration,
@@ -47,7 +51,7 @@ struct Trend {
 
 #[derive(Debug)]
 pub(super) struct Brake {
-    /// Zero turns it off.
+    /// The duration of a hold. Zero disables the guard.
     hold_for: Duration,
     /// The highest count of each recent second.
     peaks: VecDeque<(u64, Census)>,
@@ -71,18 +75,18 @@ impl Brake {
         }
     }
 
-    /// Accepts this count as the normal one.
+    /// Ends any hold, and accepts `live` as the new baseline.
     pub(super) fn release(&mut self, live: Census) {
         *self = Self::new(self.hold_for, live, None);
     }
 
-    /// When the hold ends by itself, as time since 1970.
+    /// When the hold expires, as time since the Unix epoch.
     pub(super) fn deadline(&self) -> Option<Duration> {
         let end = Duration::from_secs(self.hold?.since).saturating_add(self.hold_for);
         Some(end.max(self.grace_until))
     }
 
-    /// Takes the count of nodes that exist `now`; true if deletions may be written.
+    /// Records the current node counts, and returns true if deletions may be written.
     pub(super) fn allows(&mut self, live: Census, now: Duration) -> bool {
         if self.hold_for.is_zero() {
             self.last = live;
@@ -111,7 +115,7 @@ impl Brake {
             });
             return false;
         }
-        // Without this wait, half of the keys would be deleted before the hold begins.
+        // Wait out a decline, or half of the keys would be deleted before the hold starts.
         let fall = self.track(has_lost(peak, live, 10), live.nodes, now, u64::lt);
         fall.is_none_or(|fall| now >= (fall.reached + PAUSE).min(fall.began + FALL_MAX))
     }
@@ -136,7 +140,7 @@ impl Brake {
         self.trend
     }
 
-    /// The previous count was valid until now, however long ZooKeeper was away.
+    /// Records the previous count as valid until `now`, however long ZooKeeper was unreachable.
     fn note(&mut self, live: Census, now: Duration) {
         let previous = std::mem::replace(&mut self.last, live);
         match self.peaks.back_mut() {
@@ -160,7 +164,8 @@ impl Brake {
 mod tests {
     use super::*;
 
-    /// Plays (second, providers) after a start with `stored`: `+` deletes, `.` waits, `H` holds.
+    /// Feeds (second, providers) pairs to a guard that starts at `stored`. In the result, `+`
+    /// deletes, `.` waits and `H` holds.
     fn play(hold_for: u64, stored: u64, counts: &[(u64, u64)]) -> String {
         let census = |providers| Census {
             nodes: providers + 5_000,
@@ -182,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn waves_of_expiries_are_held_until_the_time_is_up() {
+    fn waves_of_expiries_are_held_back_until_the_hold_expires() {
         let counts = [
             (0, 950),
             (2, 800),
@@ -216,13 +221,13 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_does_not_run_out_during_an_outage() {
+    fn a_hold_does_not_expire_during_an_outage() {
         let counts = [(0, 0), (100, 0), (110, 0), (119, 0), (120, 0)];
         assert_eq!(play(20, 1_000, &counts), "HHHH+");
     }
 
     #[test]
-    fn small_and_slow_losses_pass() {
+    fn small_and_slow_losses_are_not_held_back() {
         assert_eq!(play(600, 10, &[(0, 0)]), "+");
         assert_eq!(play(600, 11, &[(0, 0)]), "H");
         let counts = [(0, 600), (3, 600), (70, 600), (71, 350), (74, 350)];

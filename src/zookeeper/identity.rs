@@ -1,10 +1,11 @@
-//! Tells whether the servers still have the tree that was copied. Pure.
+//! Checks that the servers still have the tree that was replicated. The mirror deletes no keys
+//! while that is in doubt. Pure.
 //!
-//! ZooKeeper has no cluster id. In its place each prefix has an anchor: the zxid and the time at
-//! which its node was created. `/` has neither, so one of its children stands in.
+//! ZooKeeper has no cluster id. Instead, each prefix has an anchor: the zxid and the time at which
+//! its node was created. `/` has neither, so one of its children serves as a substitute.
 //!
-//! One matching anchor identifies the ensemble for a whole session. The other anchors may then come
-//! and go, as container nodes do.
+//! One matching anchor identifies the ensemble for a whole session. The other anchors may then be
+//! deleted and created, as happens with container nodes.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use super::client::codec::Znode;
 use super::path;
 use crate::ledger::checkpoint::zookeeper::{Anchor, Mark};
 
-/// Why the absence of a node proves nothing.
+/// Why the tree may not be the replicated one, so that a missing node proves nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
     #[error(
@@ -34,15 +35,16 @@ pub(super) enum Doubt {
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) anchors: Vec<Anchor>,
-    /// The highest zxid of the ensemble that has these anchors.
+    /// The highest zxid seen from the ensemble that has these anchors.
     pub(super) zxid: i64,
-    /// Stored, since a restored ensemble soon passes that zxid again.
+    /// The ensemble went back to an earlier zxid. Persisted, because a restored ensemble soon
+    /// passes the old zxid again.
     pub(super) is_rewound: bool,
-    /// The session began before that zxid.
+    /// This session started below `zxid`.
     is_behind: bool,
-    /// This session is known to be with the ensemble that was copied.
+    /// This session is known to be connected to the replicated ensemble.
     is_verified: bool,
-    /// A stand-in was deleted, and a comparison is to find another.
+    /// An anchor was lost, and a comparison must find a replacement.
     pub(super) lost_anchor: bool,
     doubts: BTreeMap<Bytes, Doubt>,
     /// By prefix: nodes that may become anchors once this session is verified.
@@ -69,7 +71,7 @@ impl Identity {
         self.candidates.clear();
     }
 
-    /// Takes the result of a read; None if the node is missing.
+    /// Records the result of a read. `node` is `None` if the node is missing.
     pub(super) fn observe(&mut self, roots: &[Bytes], path: &Bytes, node: Option<&Znode>) {
         let found = node.map(|node| Anchor {
             path: path.clone(),
@@ -108,7 +110,7 @@ impl Identity {
         }
     }
 
-    /// Accepts this session's ensemble: replaces the anchors that it no longer has.
+    /// Accepts this session's ensemble, and replaces the anchors that no longer exist there.
     fn verify(&mut self) {
         self.is_verified = true;
         for path in std::mem::take(&mut self.doubts).into_keys() {
@@ -123,7 +125,7 @@ impl Identity {
         }
     }
 
-    /// The whole tree has been read in this session, which has reached `zxid`.
+    /// Called when it is known which nodes exist in this session, which has reached `zxid`.
     pub(super) fn settle(&mut self, zxid: i64, has_missing_nodes: bool) {
         if self.doubts.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
@@ -142,7 +144,7 @@ impl Identity {
 mod tests {
     use super::*;
 
-    /// Plays one session that reads these prefixes with their czxid, or finds them missing.
+    /// Simulates one session that finds each prefix with the given czxid, or missing.
     fn session(identity: &mut Identity, reads: &[(&'static str, Option<i64>)]) -> Option<Doubt> {
         identity.connected(9);
         for (path, czxid) in reads {
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn one_prefix_vouches_for_another_between_sessions() {
+    fn one_matching_anchor_identifies_the_ensemble() {
         let identity = &mut Identity::new(&Mark::default());
         for reads in [
             [("/a", Some(1)), ("/b", Some(2))],
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn another_ensemble_cannot_vouch_for_itself() {
+    fn anchors_of_another_ensemble_are_never_adopted() {
         let identity = &mut Identity::new(&Mark::default());
         assert_eq!(session(identity, &[("/a", None), ("/b", Some(2))]), None);
         for _ in 0..2 {
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stand_in_for_the_root_may_be_deleted_but_not_between_sessions() {
+    fn the_root_anchor_may_be_deleted_only_within_a_session() {
         let mut identity = Identity::new(&Mark::default());
         let read = |identity: &mut Identity, path: &'static str, czxid: Option<i64>| {
             let node = czxid.map(|czxid| Znode {

@@ -1,18 +1,19 @@
-//! Decides which nodes to read and which keys to write. Pure; the time is an argument.
+//! The state machine of the ZooKeeper source: decides which nodes to read and which keys to write.
+//! The main loop performs the IO. Pure; the time is an argument.
 //!
 //! ```text
 //! events ------> round ------+                        +--> puts, at once
 //!                            +--> batch --> outcomes -+
-//! connection --> comparison -+                        +--> missing --> identity, brake --> deletes
+//! connection --> comparison -+                        +--> missing --> identity, hold --> deletes
 //! ```
 //!
-//! An event only says where to look. A key is deleted only after the server has answered "no node"
-//! for its very path. Each step is written before the next batch is read, so an older read never
+//! An event only triggers a read. A key is deleted only after the server has returned "no node" for
+//! that exact path. Each step is written before the next batch is read, so an older read never
 //! overwrites a newer one.
 //!
-//! A comparison first finds out which nodes exist, at a cost that grows with the changes and not
-//! with the providers. Only then does it read the data of the known ones. So deletions go on even
-//! if no connection lasts for a whole comparison.
+//! A comparison first determines which nodes exist, at a cost that grows with the number of
+//! changes, not of providers. Only then does it read the data of the known ephemeral nodes.
+//! Deletions therefore proceed even if no connection lasts for a whole comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::ledger::checkpoint::zookeeper::{Census, Mark};
 use crate::pipeline::resolve::{KeyMeta, PrimaryState, Row, Value};
 use crate::pipeline::scope::Scope;
 
-/// The ledger's column for a key's version holds the kind of the node.
+/// The ledger's `version` field of a key stores the kind of the node.
 const PERSISTENT: i64 = 1;
 const EPHEMERAL: i64 = 2;
 
@@ -46,13 +47,15 @@ enum Lane {
 pub(super) struct Mirror {
     scope: Arc<Scope>,
     watches: Watches,
-    /// The reads for one set of events. Later events wait for the next round, so each round ends.
+    /// The reads for one set of events. Later events wait for the next round, so every round
+    /// terminates.
     round: Walk,
     comparison: Walk,
-    /// Known ephemeral nodes that no list of this comparison has shown yet, and the others.
+    /// Known ephemeral nodes that no child list has contained yet in this comparison. The others
+    /// move to `listed`.
     unlisted: BTreeSet<Bytes>,
     listed: Vec<Bytes>,
-    /// This session has shown which nodes exist.
+    /// It is known which nodes exist in this session.
     is_counted: bool,
     /// The batch in flight. Data sorts before children: see [`Self::absorb`].
     asked: BTreeMap<Read, Lane>,
@@ -60,13 +63,13 @@ pub(super) struct Mirror {
     is_compared: bool,
     is_copied: bool,
     began_at: i64,
-    /// Keys of the ledger whose nodes are gone.
+    /// Keys in the ledger whose nodes no longer exist.
     missing: BTreeSet<Bytes>,
-    /// The other keys of the ledger.
+    /// Counts of the ledger's keys whose nodes still exist.
     pub(super) live: Census,
     pub(super) unreadable: BTreeSet<Bytes>,
     pub(super) too_large: BTreeSet<Bytes>,
-    /// Keys that the standby has lost, even if the ledger lists them.
+    /// Keys to write to the standby again, even if they match the ledger.
     damaged: BTreeSet<Bytes>,
     pub(super) fixed: u64,
     pub(super) identity: Identity,
@@ -114,7 +117,7 @@ impl Mirror {
         self.roots().iter().filter(is_absent).cloned().collect()
     }
 
-    /// A new session has set its watches at `zxid`.
+    /// Called when a new session has set its watches at `zxid`.
     pub(super) fn connected(&mut self, watches: Watches, zxid: i64, ledger: &PrimaryState) {
         self.watches = watches;
         (self.is_counted, self.is_compared) = (false, false);
@@ -123,7 +126,8 @@ impl Mirror {
         self.compare(ledger);
     }
 
-    /// Reads every known node again. A list shows the missing ones that have returned.
+    /// Starts a comparison, which rereads every known node. Child lists reveal missing nodes that
+    /// were created again.
     pub(super) fn compare(&mut self, ledger: &PrimaryState) {
         let mut known = Vec::new();
         (self.unlisted, self.listed) = Default::default();
@@ -141,7 +145,7 @@ impl Mirror {
         self.comparison = Walk::of(roots.chain(known).chain(skipped));
     }
 
-    /// Reads the nodes again for which no event may come: a change of an ACL makes none, and a
+    /// Rereads the nodes for which no event may arrive: an ACL change produces no event, and a
     /// missing node has no one-shot watch.
     pub(super) fn retry(&mut self, ledger: &PrimaryState) {
         if std::mem::take(&mut self.identity.lost_anchor) {
@@ -168,7 +172,8 @@ impl Mirror {
         self.round.len() + self.comparison.len() + self.unlisted.len() + self.listed.len()
     }
 
-    /// The reads that may hide a change. A periodic comparison is not expected to find any.
+    /// The number of pending reads that may reveal a change. Excludes a periodic comparison, which
+    /// is not expected to find any.
     pub(super) fn backlog(&self) -> usize {
         if self.is_compared {
             self.round.len()
@@ -205,8 +210,9 @@ impl Mirror {
         self.asked.keys().cloned().collect()
     }
 
-    /// Takes the outcomes of the last batch, and returns the puts. Lists are read and handled last,
-    /// so a node that returns right after it was found missing is discovered again.
+    /// Processes the outcomes of the last batch, and returns the puts. Child lists are read and
+    /// processed last, so a node that is recreated right after it was found missing is discovered
+    /// again.
     pub(super) fn absorb(
         &mut self,
         outcomes: Vec<ReadOutcome>,
@@ -230,7 +236,7 @@ impl Mirror {
                         }
                     }
                 }
-                // The node's own event follows.
+                // The deletion of the node produces its own event.
                 ReadOutcome::Missing if aspect == Aspect::Children => {}
                 ReadOutcome::Missing => {
                     self.observe(&path, None);
@@ -243,7 +249,7 @@ impl Mirror {
                 }
                 ReadOutcome::Denied => {
                     self.revive(&path, ledger);
-                    // No list will tell whether these have returned.
+                    // No child list will show whether these missing descendants exist again.
                     let below = self
                         .missing
                         .range::<Bytes, _>(&path..)
@@ -302,7 +308,8 @@ impl Mirror {
         }
         count(&mut self.live, &path, &meta, 1);
         self.fixed += u64::from(self.is_copied && lane == Lane::Comparison);
-        // A provider that registers again makes no event for its consumers.
+        // Skip an unchanged value, so that a provider that registers again causes no event for its
+        // consumers.
         let is_same = is_intact && known.is_some_and(|known| known.digest == meta.digest);
         let value = (!is_same).then_some(Value::Given(node.data));
         Some((path, Row { meta, value }))
@@ -339,7 +346,8 @@ impl Mirror {
         if !self.is_settled() {
             return BTreeSet::new();
         }
-        // A first start with a wrong address or login must not use up the adoption.
+        // A first start with a wrong address or login must not count as the first copy, which alone
+        // may adopt existing keys.
         self.is_copied |= self.live.nodes > 0 && self.unreadable.is_empty();
         self.identity.settle(zxid, !self.missing.is_empty());
         if self.identity.doubt().is_some() || !self.brake.allows(self.live, now) {
@@ -348,17 +356,17 @@ impl Mirror {
         std::mem::take(&mut self.missing)
     }
 
-    /// An operator accepts the tree as it is.
+    /// Accepts the tree in its current state, at an operator's request.
     pub(super) fn allow_deletions(&mut self, ledger: &PrimaryState) {
         self.brake.release(self.live);
         if self.identity.doubt().is_some() {
             self.identity = Identity::new(&Mark::default());
-            // It finds the new anchors.
+            // The comparison finds the new anchors.
             self.compare(ledger);
         }
     }
 
-    /// The last step is written, but for these keys.
+    /// Called after each step is written, with the keys that were too large to write.
     pub(super) fn skipped(&mut self, paths: Vec<Bytes>, ledger: &PrimaryState) {
         if !paths.is_empty() {
             self.too_large.extend(paths);
@@ -392,7 +400,7 @@ impl Mirror {
         })
     }
 
-    /// The state that the next process needs.
+    /// The state to store in the checkpoint, from which the next instance resumes.
     pub(super) fn mark(&self) -> Mark {
         Mark {
             zxid: self.identity.zxid,
@@ -407,7 +415,7 @@ impl Mirror {
 }
 
 fn count(census: &mut Census, path: &[u8], meta: &KeyMeta, change: i64) {
-    // Dubbo's consumers are ephemeral, too, and may outnumber the providers.
+    // Count providers separately: Dubbo's consumers are ephemeral too, and may outnumber them.
     if path.rsplit(|byte| *byte == b'/').nth(1) == Some(b"providers") {
         census.providers = census.providers.saturating_add_signed(change);
     }

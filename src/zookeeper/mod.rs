@@ -1,17 +1,17 @@
-//! A ZooKeeper tree as the source of a stream: each node becomes a key, without a lease.
+//! The ZooKeeper source: replicates each node of a tree as a key without a lease.
 //!
 //! ```text
 //!  client    sessions, watches, reads                          IO, with a pure codec
 //!    |
 //!  mirror    which nodes to read, which keys to write          pure
-//!    |       identity: is it the same tree?  hold: are too many gone?
+//!    |       checks: is it the same tree? are too many nodes gone?
 //!    |
 //!  follow    one step at a time into `Replica::apply`          IO
 //! ```
 //!
 //! The keys are always shared with other writers ([`crate::replica::standby::shared`]). [`check`]
-//! compares both sides from another process, and [`request`] carries an operator's word to the
-//! running one.
+//! compares both sides from a separate process, and [`request`] passes an operator's request to the
+//! running instance.
 
 pub mod check;
 pub mod client;
@@ -34,15 +34,15 @@ pub use view::{HeldDeletions, ZooKeeperView};
 
 use crate::etcd::ids::ClusterId;
 
-/// Stands in checkpoints for the cluster id that ZooKeeper lacks: "zk".
+/// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.
 pub const CLUSTER: ClusterId = ClusterId(0x7a6b);
 
 #[derive(Clone, Debug)]
 pub struct ZooKeeperSettings {
     pub ensemble: client::Ensemble,
-    /// How long deletions in bulk are held back; zero for not at all.
+    /// How long mass deletions are held back; zero disables the hold.
     pub hold_deletions: Duration,
-    /// The time between comparisons within one session; zero for none.
+    /// The interval between full comparisons within one session; zero disables them.
     pub compare_every: Duration,
     pub logs_events: bool,
 }

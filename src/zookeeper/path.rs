@@ -1,8 +1,8 @@
-//! Paths of nodes. Pure.
+//! Validates and combines ZooKeeper node paths, and translates them to and from a chroot. Pure.
 
 use bytes::Bytes;
 
-/// Checks a path as `PathUtils.validatePath` does, but drops a final slash.
+/// Validates a path as ZooKeeper's `PathUtils.validatePath` does, but drops a trailing slash.
 pub fn parse(text: &str) -> Result<Bytes, &'static str> {
     let Some(rest) = text.strip_prefix('/') else {
         return Err("a path begins with a slash, such as /dubbo");
@@ -33,7 +33,7 @@ pub fn is_within(root: &[u8], path: &[u8]) -> bool {
     root == b"/" || matches!(path.strip_prefix(root), Some([] | [b'/', ..]))
 }
 
-/// The server's name for a path below a chroot.
+/// Converts a path that is relative to the chroot into the server's path.
 pub(super) fn absolute(chroot: &Bytes, path: &Bytes) -> Bytes {
     match (chroot.as_ref(), path.as_ref()) {
         (b"", _) => path.clone(),
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chroot_is_a_node_and_not_a_string() {
+    fn a_chroot_matches_whole_path_components() {
         for chroot in ["", "/a"].map(Bytes::from) {
             for path in ["/", "/a", "/b/c"].map(Bytes::from) {
                 assert_eq!(relative(&chroot, &absolute(&chroot, &path)), Some(path));

@@ -1,7 +1,8 @@
-//! Carries an operator's request to the process that writes a stream, through the standby. IO.
+//! Passes an operator's request, such as `allow-deletions`, through the standby to the instance
+//! that replicates a ZooKeeper stream. IO.
 //!
-//! The request is an empty key, and the answer is its value. The key has a short lease: a
-//! permission to delete must not lie in wait for a later outage.
+//! The request is a key with an empty value, and the instance writes its response into that value.
+//! The key has a short lease, so that a stale permission to delete cannot apply to a later outage.
 
 use std::time::Duration;
 
@@ -23,15 +24,16 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Say which deletions are held back, and why.
+    /// Report which deletions are held back, and why.
     Describe,
     AllowDeletions,
     Compare,
-    /// Take over the unclaimed keys that stand in the place of nodes.
+    /// Take over the unclaimed keys that shadow nodes.
     Take,
 }
 
-/// The scope of a stream from ZooKeeper; None if the standby has no such stream under any name.
+/// Returns the scope of a ZooKeeper stream, or `None` if the standby has no ZooKeeper stream under
+/// any name.
 pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, Fatal> {
     let mut others = Vec::new();
     for name in stream_names(standby).await? {
@@ -75,7 +77,8 @@ impl Request {
         (prefix(stream) + name).into()
     }
 
-    /// Returns the answer of the running process. Withdraws the request on `stop`.
+    /// Sends the request and returns the running instance's response. Withdraws the request on
+    /// `stop`.
     pub async fn send(
         self,
         standby: &Cluster,
@@ -112,7 +115,7 @@ impl Request {
         Ok(String::from_utf8_lossy(&answer.value).into_owned())
     }
 
-    /// An open request, with the revision that made it.
+    /// Returns a pending request, with the revision at which it was written.
     pub(super) async fn next(
         standby: &Cluster,
         stream: &str,

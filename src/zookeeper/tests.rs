@@ -1,4 +1,5 @@
-//! The mirror against a model of a server, with changes and cuts between any two reads.
+//! Tests the mirror against a model of a ZooKeeper server, with changes and disconnects between
+//! reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -180,7 +181,7 @@ impl Stream {
 }
 
 #[test]
-fn the_keys_end_equal_whenever_changes_and_cuts_come() {
+fn keys_converge_under_random_changes_and_disconnects() {
     for seed in 0..2_000 {
         let mut random = fastrand::Rng::with_seed(seed);
         let watches = [Watches::Recursive, Watches::OneShot][seed as usize % 2];
@@ -207,7 +208,7 @@ fn the_keys_end_equal_whenever_changes_and_cuts_come() {
 }
 
 #[test]
-fn another_tree_deletes_nothing_until_ours_returns_or_an_operator_agrees() {
+fn a_different_tree_deletes_nothing_unless_an_operator_allows_it() {
     let ours = Server::with(&["/r", "/r/a", "/r/b"], 10);
     for (other, reason) in [
         (Server::with(&[], 0), "has no node /r"),
@@ -239,7 +240,7 @@ fn another_tree_deletes_nothing_until_ours_returns_or_an_operator_agrees() {
 }
 
 #[test]
-fn keys_below_an_unreadable_node_stay() {
+fn keys_below_an_unreadable_node_are_kept() {
     let mut stream = Stream::of(Server::with(&["/r", "/r/a", "/r/a/b"], 0));
     stream.server.denied.insert("/r/a");
     stream.server.change("/r/a/d", false);
@@ -256,7 +257,7 @@ fn keys_below_an_unreadable_node_stay() {
 }
 
 #[test]
-fn deletions_go_on_although_no_comparison_ends() {
+fn deletions_are_written_before_the_comparison_finishes() {
     let mut server = Server::with(&["/r"], 0);
     (0..600).for_each(|number| server.change(&format!("/r/{number}d"), false));
     let mut stream = Stream::of(server);

@@ -1,4 +1,4 @@
-//! The state of a stream from ZooKeeper, for the status page. Pure.
+//! The status that the ZooKeeper source publishes for the status page. Pure.
 
 use std::time::Instant;
 
@@ -15,25 +15,25 @@ pub struct ZooKeeperView {
     pub server: String,
     pub watches: Watches,
     pub zxid: i64,
-    /// When the last `sync` was sent that the leader answered.
+    /// When the last successful `sync` request was sent.
     pub synced: Option<Instant>,
     /// Every event before this time has been handled.
     pub handled: Option<Instant>,
-    /// Reads that events, or the first comparison of a session, still call for.
+    /// Reads still pending for events, or for the first comparison of a session.
     pub backlog: usize,
     pub is_compared: bool,
     /// The first copy of the stream is complete.
     pub is_copied: bool,
     pub nodes: Census,
-    /// Keys whose nodes are gone.
+    /// Keys whose nodes no longer exist.
     pub missing: usize,
-    /// Keys that were copied under earlier prefixes.
+    /// Keys that were replicated under earlier prefixes and are now out of scope.
     pub outside: usize,
     pub held: Option<HeldDeletions>,
     pub absent_prefixes: Sample,
     pub unreadable: Sample,
     pub too_large: Sample,
-    /// etcd's reason for the last of those, with the flag to raise.
+    /// etcd's error for the last oversized node, with the flag to raise.
     pub refusal: String,
     pub has_applications: bool,
     pub reads: u64,
@@ -42,12 +42,12 @@ pub struct ZooKeeperView {
     pub fixed: u64,
 }
 
-/// Deletions are held back.
+/// Describes the deletions that are being held back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldDeletions {
     pub keys: usize,
     pub reason: String,
-    /// None if only an operator ends it.
+    /// `None` if only an operator can end the hold.
     pub seconds_left: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ impl ZooKeeperView {
         }
     }
 
-    /// Why the keys are not the tree, although there is a session.
+    /// Why the keys may differ from the tree although a session is open.
     #[must_use]
     pub fn not_in_sync(&self) -> Option<Message> {
         if let Some(held) = &self.held {

@@ -1,4 +1,5 @@
-//! The reads that are due, in batches that a server can take. Pure.
+//! A queue of pending ZooKeeper reads, handed out in batches that do not overload the server. Used
+//! by the mirror and by `check`. Pure.
 
 use std::collections::VecDeque;
 
@@ -6,13 +7,13 @@ use bytes::Bytes;
 
 use super::client::codec::{Aspect, Read, ReadOutcome};
 
-/// The server keeps replies in memory and sets no limit itself, and any node may have 1 MiB.
+/// The server builds replies in memory without any limit, and any node may have 1 MiB of data.
 const READS_MAX: usize = 32;
-/// A list of children counts as so many reads, since it may be larger than that.
+/// A child list counts as this many reads, because it may be larger than 1 MiB.
 const LIST_WEIGHT: usize = 4;
-/// The batches of two walks must fit the server's `jute.maxbuffer` of 1 MiB together.
+/// The batches of the mirror's two queues must together fit the server's `jute.maxbuffer` of 1 MiB.
 const PATH_BYTES_MAX: usize = 256 << 10;
-/// The size of replies that is aimed at, once nodes are seen to be large.
+/// The target size of the replies to one batch, once nodes are seen to be large.
 const REPLY_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -37,7 +38,7 @@ impl Walk {
         self.due.is_empty()
     }
 
-    /// Discoveries are read first: a new provider matters more than a known one.
+    /// Adds a read at the front: a newly discovered provider matters more than a known one.
     pub(super) fn push(&mut self, read: Read) {
         self.due.push_front(read);
     }
@@ -58,7 +59,7 @@ impl Walk {
         batch
     }
 
-    /// Sizes the next batch by the data in the last one.
+    /// Sizes the next batch by the average node size in the last batch.
     pub(super) fn adapt(&mut self, outcomes: &[ReadOutcome]) {
         let sizes = outcomes.iter().map(|outcome| match outcome {
             ReadOutcome::Node(node) => node.data.len(),
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_nodes_say_nothing_about_the_next_ones() {
+    fn batches_stay_bounded_after_small_nodes() {
         let mut walk = Walk::of((0..10_000).map(|number| Bytes::from(format!("/{number}"))));
         while !walk.is_empty() {
             let batch = walk.next_batch();

@@ -1,4 +1,4 @@
-//! Writes the steps of a mirror to a replica. IO.
+//! Writes the changes that the ZooKeeper mirror produces to the standby, through the replica. IO.
 
 use bytes::Bytes;
 
@@ -19,7 +19,8 @@ pub(super) fn stored_mark(replica: &Replica<Etcd>) -> Mark {
     }
 }
 
-/// The revision counts changed nodes. A zxid would spoil rates: it leaps at each election.
+/// The revision counts changed nodes. A zxid would distort the write rate, because it jumps at each
+/// election.
 fn update(replica: &Replica<Etcd>, origin: UpdateOrigin, change: Change) -> Update {
     let nodes = (change.puts.len() + change.deletes.len()) as u64;
     let position = Position {
@@ -54,15 +55,16 @@ pub(super) async fn recover(replica: &mut Replica<Etcd>) -> Result<(), replica::
         .await
 }
 
-/// Writes a change in as many transactions as it takes, and the mark with the last one. Returns the
-/// keys that fit into none: unlike log entries, nodes do not depend on each other.
+/// Writes a change in as many transactions as needed, with `mark` in the last one. Returns the keys
+/// that are too large for any transaction and were skipped: unlike log entries, nodes do not depend
+/// on each other.
 pub(super) async fn write(
     replica: &mut Replica<Etcd>,
     change: Change,
     mark: Mark,
 ) -> Result<Vec<(Bytes, Failure)>, replica::CommitError> {
     let mut skipped = Vec::new();
-    // Every session of every client moves the zxid: alone it is not worth a write.
+    // Every session of every client advances the zxid, so a new zxid alone is not worth a write.
     let unchanged = Mark {
         zxid: mark.zxid,
         ..stored_mark(replica)
@@ -78,7 +80,7 @@ pub(super) async fn write(
     parts.reverse();
     let previous = replica.checkpoint().source.clone();
     while let Some(mut part) = parts.pop() {
-        // Set for each part: the last one may be refused and split again.
+        // Set for each part, because the last part may be rejected and split again.
         replica.checkpoint_mut().source = match parts.is_empty() {
             true => RecordedSource::ZooKeeper(mark.clone()),
             false => previous.clone(),

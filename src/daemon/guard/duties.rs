@@ -1,4 +1,5 @@
-//! Decides whether a promoted instance still has work that keeps it from exiting. Pure.
+//! Decides when an instance may exit after a promotion, given the state of the old primary and its
+//! leases. Pure.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,7 @@ use crate::pipeline::freeze::GuardPolicy;
 /// An old primary without a quorum for this long counts as stopped; an election is shorter.
 const STOPPED_AFTER: Duration = Duration::from_secs(5);
 
-/// The latest finding about the old primary.
+/// The latest observed state of the old primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
     Pending,
@@ -19,13 +20,13 @@ pub(super) enum Finding {
         can_thaw: bool,
     },
     Writable,
-    /// It was emptied, or is a standby now.
+    /// The old primary was wiped, or is now a standby.
     Reused,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Duties {
-    /// None once the old primary is released.
+    /// `None` once the old primary is no longer to be guarded.
     pub(super) policy: Option<GuardPolicy>,
     finding: Finding,
     was_frozen: bool,
@@ -35,7 +36,7 @@ pub(super) struct Duties {
 }
 
 impl Duties {
-    /// `was_frozen`: after a switchover.
+    /// `was_frozen` is true after a switchover and false after a failover.
     pub(super) fn new(was_frozen: bool, policy: Option<GuardPolicy>, has_endpoints: bool) -> Self {
         Self {
             policy,
@@ -71,7 +72,7 @@ impl Duties {
             Finding::Unreachable { since } if self.was_frozen => {
                 now.saturating_duration_since(since) >= STOPPED_AFTER
             }
-            // A lost primary may return at any time.
+            // After a failover, the old primary may come back at any time and accept writes.
             Finding::Unreachable { .. } => !freezes,
             Finding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
             Finding::Writable => !(self.has_leases || freezes),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_counts_from_its_first_finding() {
+    fn an_outage_is_timed_from_its_first_observation() {
         let now = Instant::now();
         let mut duties = Duties::new(true, Some(GuardPolicy::Freeze), true);
         for since in [now, now + STOPPED_AFTER] {

@@ -1,7 +1,8 @@
-//! Renews in the new primary every lease that a client still renews on the old one. IO.
+//! Renews, in the new primary, every lease that a client still renews on the old primary. IO.
 //!
-//! A frozen cluster serves keepalives. Without this guard, a client that stays connected to it
-//! would keep a lock that has expired in the new primary, where another client can acquire it.
+//! A frozen cluster still serves keepalives. Without this guard, a client that stays connected to
+//! the old primary would keep a lock that has expired in the new primary, where another client can
+//! acquire it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,9 +19,9 @@ use crate::text::Escape as _;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// Leases per round, so that the renewals of a round are not late.
+/// Limits the leases checked per round, so that the round's renewals are not delayed.
 const ROUND_MAX: usize = 1_000;
-/// The status lists this many leases, and this many keys of each.
+/// The status lists at most this many leases, and `LISTED_KEYS` keys of each.
 const LISTED_LEASES: usize = 100;
 const LISTED_KEYS: usize = 10;
 
@@ -33,7 +34,7 @@ struct Guard<'a> {
 
 pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallible {
     let new = context.new_cluster();
-    // The promotion has granted every lease of the old primary under its id.
+    // The promotion has granted every lease of the old primary under the same id.
     let leases = loop {
         match new.leases().await {
             Ok(leases) => break leases,
@@ -76,7 +77,7 @@ async fn retry(context: &Context<'_>, new: &Cluster, failure: &Failure) {
 }
 
 impl Guard<'_> {
-    /// Observes the leases that are due, and renews those that need it; how many were due.
+    /// Checks the leases that are due and renews them where needed. Returns how many were due.
     async fn round(&mut self, old: &Cluster) -> Result<usize, Failure> {
         let sent = Instant::now();
         let due = self.renewals.due(sent, ROUND_MAX);

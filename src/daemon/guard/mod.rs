@@ -1,5 +1,6 @@
-//! The work of `run` once a promotion has ended replication: it outlives the promoting command,
-//! and guards the old primary. IO.
+//! Guards the old primary after a promotion has ended replication. The daemon does this because it
+//! outlives the promoting command. The submodules freeze the old primary again, renew the leases of
+//! clients that stayed there, and decide when the instance may exit. IO.
 //!
 //! ```text
 //! replication ends --> promoting --> promoted: guard the old primary --> exit (or stay)
@@ -7,8 +8,8 @@
 //!        +---- aborted ----+---- made a standby again by `switch --back`
 //! ```
 //!
-//! The promotion leaves the permission to guard in a key of the new cluster, and `switch --back`
-//! and `promote --forget` delete that key. So a restarted or second instance acts alike.
+//! The promotion stores the guard policy in a key of the new primary; `switch --back` and `promote
+//! --forget` delete that key. A restarted or second instance therefore behaves the same.
 
 mod duties;
 mod leases;
@@ -36,14 +37,14 @@ use crate::status::{OldPrimaryState, Phase, PromotionPage};
 use crate::switchover::Clusters;
 use crate::text::Message;
 
-/// Short leases must be renewed within a second of the opening.
+/// Leases with a short TTL must be renewed within a second after the standby opens to clients.
 const POLL_WHILE_PROMOTING: Duration = Duration::from_millis(100);
 const POLL_WHILE_PROMOTED: Duration = Duration::from_millis(500);
-/// How long the standby may take to say whether a promotion is the cause of the end.
+/// How long to wait for the standby to show whether a promotion has ended replication.
 const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
-/// Each attempt to log in costs the cluster a bcrypt hash.
+/// Each login attempt costs the cluster a bcrypt hash.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(20);
-/// A command whose signal has expired in a busy standby raises it again within this time.
+/// A command whose signal lease has expired on a busy standby grants it again within this time.
 const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
 /// `switch --back` has finished when the checkpoint has not changed for this long.
 const REJOINED_AFTER: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ pub(super) enum Next {
     End(Result<Exit, Fatal>),
 }
 
-/// One reading of the stream's records in the standby.
+/// The stream's records, as read from the standby in one poll.
 struct Records {
     record: Option<(StreamRecord, Guard)>,
     /// `promote` or `switch` is running.
@@ -62,7 +63,7 @@ struct Records {
     policy: Option<GuardPolicy>,
 }
 
-/// The former standby, as whichever of the stream's two users it accepts.
+/// A connection to the former standby, as whichever of the stream's two users can log in.
 struct NewPrimary {
     clusters: Clusters,
     session: Option<(Client, Etcd, ClusterId)>,
@@ -86,7 +87,7 @@ impl NewPrimary {
         };
         let (client, mut etcd, id) = session;
         let stream = &self.clusters.stream;
-        // The signal first: a command lowers it only after its last write.
+        // Read the signal first: a command clears it only after its last write.
         let has_command = Signal::Promoting.is_raised(&mut etcd, stream).await?;
         let record = match read_record(&mut etcd, stream).await? {
             Some((record, guard)) => {
@@ -123,7 +124,8 @@ impl Context<'_> {
 }
 
 impl Process {
-    /// Passes the end of replication on, unless a promotion caused it.
+    /// Decides what follows the end of replication. Returns `ended` unchanged unless a promotion
+    /// was the cause.
     pub(super) async fn after_replication(&self, ended: Result<Exit, Fatal>) -> Next {
         let exit = ended.as_ref().map_or_else(|fatal| fatal.exit, |exit| *exit);
         let causes = [Exit::Fenced, Exit::StandbyNotEmpty, Exit::StandbyRefuses];
@@ -183,8 +185,9 @@ impl Process {
         })
     }
 
-    /// Retries until the records are read. None if the cluster refuses both users and the process
-    /// is not meant to stay, as when a promotion has enabled auth and there is no login.
+    /// Retries until the records are read. Returns `None` if the cluster rejects both users and the
+    /// instance is configured to exit, as when a promotion has enabled auth and no credentials are
+    /// set.
     async fn read_until_done(&self, new: &mut NewPrimary) -> Option<Records> {
         let mut refused_since = None;
         loop {
@@ -194,13 +197,13 @@ impl Process {
                 if let Some(error) = error.as_ref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
-                // Nothing is frozen without reading the permission.
+                // The old primary is never frozen without first reading the guard policy.
                 page.keeps_frozen &= error.is_none();
                 page.error = error;
             });
             match read {
                 Ok(records) => return Some(records),
-                // A promotion replaces the stream's user, so one refusal is expected.
+                // A promotion replaces the stream's user, so one rejection is expected.
                 Err(Failure::Refused(why)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
@@ -217,7 +220,7 @@ impl Process {
         }
     }
 
-    /// Guards the old primary until the process may exit (false), or the promoted cluster is a
+    /// Guards the old primary until the instance may exit (false), or the promoted cluster is a
     /// standby again (true).
     async fn guard(&self, new: &mut NewPrimary, promotion: &Promotion, records: Records) -> bool {
         let Some((new_primary, _, new_id)) = &new.session else {
@@ -240,7 +243,7 @@ impl Process {
         }
     }
 
-    /// Runs the two guards for as long as the promoted cluster has the key that asks for them.
+    /// Runs the freeze guard and the lease guard while the new primary has a guard policy.
     async fn run_duties(&self, context: &Context<'_>) -> Infallible {
         let mut duties = context.duties.subscribe();
         loop {
@@ -253,7 +256,7 @@ impl Process {
             if duties.borrow().policy.is_none() {
                 show(OldPrimaryState::Released);
             }
-            // The sender is in `context`, so both waits end with a value.
+            // `context` keeps the sender alive, so neither `wait_for` can fail.
             drop(duties.wait_for(|duties| duties.policy.is_some()).await);
             let members = old_primary::Members::new(&primary);
             let released = async { drop(duties.wait_for(|it| it.policy.is_none()).await) };
@@ -296,7 +299,7 @@ impl Process {
     }
 }
 
-/// None if the standby cannot say whether it is being promoted.
+/// Returns `None` if the standby's records cannot be read in time.
 async fn first_reading(new: &mut NewPrimary) -> Option<Records> {
     let mut wait = Wait::new(FIRST_RESPONSE_WITHIN);
     // A promotion may replace the user between a login and a read.

@@ -1,4 +1,5 @@
-//! Notices when the old primary accepts writes again, and freezes it if the promotion allows. IO.
+//! Detects split brain: polls the old primary, and freezes it if it accepts writes again and the
+//! guard policy allows that. IO.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -22,13 +23,13 @@ use crate::switchover::{can_thaw, stopped_by};
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
-/// For an old primary that is only observed, or that could not be frozen.
+/// For an old primary that is only monitored, or that could not be frozen.
 const POLL_TO_ALERT: Duration = Duration::from_secs(1);
 
-/// The old primary's members, each on a connection of its own.
+/// The old primary's members, each with its own connection.
 pub(super) struct Members {
     all: Vec<Cluster>,
-    /// The member that last responded with a leader.
+    /// Index of the member that responded to the last probe and has a leader.
     reachable: watch::Sender<Option<usize>>,
 }
 
@@ -54,7 +55,7 @@ impl Members {
         self.all.get((*self.reachable.borrow())?)
     }
 
-    /// Returns the first response of a member that has a leader, or the last error.
+    /// Returns the first response from a member that has a leader, or the last error.
     async fn probe(&self, old: ClusterId) -> Result<Probe, String> {
         let probes = self.all.iter().enumerate();
         let probes = probes.map(|(number, member)| Box::pin(probe(number, member, old)));
@@ -68,7 +69,7 @@ impl Members {
 async fn probe(number: usize, member: &Cluster, old: ClusterId) -> Result<Probe, String> {
     let status = member.status().await.map_err(|error| error.to_string())?;
     let endpoint = member.endpoint();
-    // A name or a load balancer may lead to the new primary by now.
+    // A DNS name or a load balancer may point to the new primary by now.
     let header = status.header().filter(|it| it.cluster_id() == old.0);
     let header = header.ok_or_else(|| format!("{endpoint} belongs to another cluster"))?;
     if status.leader() == 0 {
@@ -116,7 +117,7 @@ pub(super) async fn guard(context: &Context<'_>, members: &Members) -> Infallibl
     }
 }
 
-/// The state of the old primary, and the reason if it is unreachable.
+/// Returns the state of the old primary, with the reason if it is unreachable.
 async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<String>) {
     let unreachable = |why| {
         let since = Instant::now();
@@ -132,11 +133,12 @@ async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<S
     if probe.is_frozen {
         return (Finding::Frozen { can_thaw }, None);
     }
-    // A wiped cluster that is started with its old flags has its old id.
+    // A wiped cluster that is started with its old flags gets its old cluster id.
     if probe.revision <= 1 || is_standby(context, old).await {
         return (Finding::Reused, None);
     }
-    // The member may lag. Listing the alarms goes through the log, so it is not done each time.
+    // The status may come from a lagging member, so confirm with the alarm list. That request goes
+    // through the raft log, so it is not repeated on every poll.
     let was_writable = context.duties.borrow().finding() == Finding::Writable;
     if !was_writable
         && old
@@ -149,7 +151,8 @@ async fn examine(context: &Context<'_>, members: &Members) -> (Finding, Option<S
     (Finding::Writable, None)
 }
 
-/// False also if the checkpoint cannot be read: a user who may not read it cannot freeze either.
+/// Also false if the checkpoint is unreadable: a user without that permission cannot freeze the
+/// cluster either.
 async fn is_standby(context: &Context<'_>, old: &Cluster) -> bool {
     let stored = old.read(&reserved::checkpoint_key(context.stream)).await;
     let checkpoint = stored
@@ -187,9 +190,9 @@ fn report(context: &Context<'_>, finding: Finding, detail: Option<String>) {
     });
 }
 
-/// Freezes the old primary, unless it was released or another instance is freezing it.
+/// Freezes the old primary, unless the guard policy is gone or another instance is freezing it.
 async fn freeze_again(context: &Context<'_>, new: &mut Etcd, old: &Cluster) -> Result<(), Fatal> {
-    // Read after the thaw was seen: `switch --back` deletes the key before it thaws.
+    // Read the policy after seeing the thaw: `switch --back` deletes the key before it thaws.
     let policy = read_guard_policy(new, context.stream).await?;
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     if policy != Some(GuardPolicy::Freeze) || !Signal::Freezing.claim(new, context.stream).await? {
@@ -197,7 +200,8 @@ async fn freeze_again(context: &Context<'_>, new: &mut Etcd, old: &Cluster) -> R
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
     let frozen = old.freeze_again(member).await;
-    // A load balancer in front of the old primary may have moved the connection meanwhile.
+    // A load balancer in front of the old primary may have redirected the connection to the new
+    // primary meanwhile.
     if new.cluster().half_frozen_by().await?.contains(&member) {
         new.cluster().thaw(&[member]).await?;
         let message = format!("{} leads to the new primary", old.endpoint());

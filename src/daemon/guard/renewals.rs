@@ -1,24 +1,26 @@
-//! Infers from the remaining TTLs on the old primary which leases are still renewed there. Pure.
+//! Infers from the remaining TTLs on the old primary which leases clients still renew there. The
+//! lease guard supplies the observations and sends the renewals. Pure.
 //!
 //! etcd reports whole seconds, so each observation bounds the expiry to about a second. A lease was
-//! renewed when its earliest possible expiry is after the latest possible one seen before.
+//! renewed if its earliest possible expiry is later than the latest possible expiry seen before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::etcd::ids::{LeaseId, Term};
 
-/// With a TTL up to this many seconds, a lease could expire in the new primary before a renewal is
-/// evident. It is renewed there for as long as it lives on the old primary.
+/// A lease with a TTL of up to this many seconds could expire in the new primary before a renewal
+/// is detected. Such a lease is renewed there for as long as it is alive on the old primary.
 const SHORT_TTL: i64 = 6;
-/// Observations per TTL, and the limits of the interval.
+/// Observations per TTL. The resulting interval is clamped to the two limits below.
 const OBSERVATIONS: u32 = 10;
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The process does not exit before a client had time to renew its lease, which most do after a
-/// third of the TTL. A longer TTL than this is not waited for, as Kubernetes gives events an hour.
+/// The instance does not exit before each client has had time to renew its lease, which most
+/// clients do after a third of the TTL. Longer TTLs than this are not waited for, because
+/// Kubernetes events have a TTL of an hour.
 const AWAITED_TTL_MAX: i64 = 120;
-/// Such a lease is observed for this long: some clients renew at a fixed interval.
+/// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -49,9 +51,9 @@ pub(super) struct Renewals {
 #[derive(Clone, Copy, Debug)]
 struct Watched {
     due: Instant,
-    /// Without a renewal the lease expires before this time; none before the first observation.
+    /// Unless renewed, the lease expires before this time. `None` before the first observation.
     expires_by: Option<Instant>,
-    /// A lease that is not renewed until then counts as abandoned.
+    /// A lease that is not renewed by this time counts as abandoned.
     abandoned_at: Option<Instant>,
 }
 
@@ -68,13 +70,14 @@ impl Renewals {
         }
     }
 
-    /// The old primary is unreachable, so no client is known to renew a lease there.
+    /// Called while the old primary is unreachable: no client is known to renew a lease there.
     pub(super) fn suspend(&mut self) {
         self.is_suspended = true;
         self.left_behind.clear();
     }
 
-    /// Forgets all expiries. A new leader gives every lease its full TTL, also an expired one.
+    /// Forgets all expiry times. A new leader resets every lease to its full TTL, even an expired
+    /// lease.
     fn restart(&mut self, now: Instant) {
         let unobserved = Watched {
             due: now,
@@ -95,7 +98,7 @@ impl Renewals {
         due.take(most).map(|(_, lease)| *lease).collect()
     }
 
-    /// `seen` is none for a lease that the old primary does not have.
+    /// `seen` is `None` if the lease does not exist on the old primary.
     pub(super) fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
         if let Some(seen) = seen
             && self
@@ -115,13 +118,13 @@ impl Renewals {
         };
         let remaining = seconds(seen.remaining.min(seen.granted));
         let latest = seen.received + remaining + SECOND;
-        // A remaining TTL of 0 also stands for up to a second after the expiry.
+        // A remaining TTL of 0 is also reported for up to a second after the expiry.
         let is_later = |by: Instant| seen.remaining > 0 && seen.sent + remaining > by;
         let expires_by = match before.expires_by {
             Some(by) if !is_later(by) && seen.remaining <= seen.granted => by.min(latest),
             earlier => {
                 self.owed.insert(lease);
-                // More than the granted TTL comes from a new leader, not from a client.
+                // A remaining TTL above the granted TTL is caused by a new leader, not by a client.
                 if earlier.is_some() && seen.remaining <= seen.granted {
                     self.left_behind.insert(lease);
                 }
@@ -154,7 +157,7 @@ impl Renewals {
         self.owed.clear();
     }
 
-    /// True from a renewal on the old primary until the lease expires there.
+    /// True from the first renewal seen on the old primary until the lease expires there.
     pub(super) fn is_left_behind(&self, lease: LeaseId) -> bool {
         self.left_behind.contains(&lease)
     }
@@ -170,7 +173,7 @@ impl Renewals {
     }
 }
 
-/// etcd grants at most 9,000,000,000 s.
+/// etcd's maximum lease TTL is 9,000,000,000 s.
 fn seconds(count: i64) -> Duration {
     Duration::from_secs(count.clamp(0, 9_000_000_000).unsigned_abs())
 }
@@ -182,7 +185,7 @@ mod tests {
     const LEASE: LeaseId = LeaseId(7);
     const STEP_MS: i64 = 50;
 
-    /// One lease on both clusters, in milliseconds from the opening of the new primary.
+    /// One lease on both clusters. Times are milliseconds since the new primary opened to clients.
     struct Simulation {
         start: Instant,
         renewals: Renewals,
@@ -194,7 +197,7 @@ mod tests {
     }
 
     impl Simulation {
-        /// The client last renewed the lease `age` ms before the opening.
+        /// The client last renewed the lease `age` ms before the new primary opened.
         fn new(ttl: i64, age: i64) -> Self {
             let start = Instant::now();
             Self {
@@ -202,7 +205,7 @@ mod tests {
                 renewals: Renewals::new(vec![LEASE]),
                 ttl,
                 term: Term(2),
-                // The guard starts a little after the opening.
+                // The guard starts shortly after the new primary opens.
                 now: 300,
                 old_expiry: ttl * 1_000 - age,
                 new_expiry: ttl * 1_000,
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_renewed_on_the_old_primary_never_expires_in_the_new_one() {
+    fn a_lease_renewed_on_the_old_primary_never_expires_in_the_new_one() {
         for ttl in (2..=20).chain([30, 60, 300]) {
             for period in [100, ttl * 1_000 / 3, ttl * 1_000 / 2] {
                 for age in (0..8).map(|eighth| period * eighth / 8) {
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_is_not_taken_for_a_client() {
+    fn a_leader_change_is_not_mistaken_for_a_renewal() {
         let mut it = Simulation::new(60, 0);
         while it.now < 20_000 {
             it.step();

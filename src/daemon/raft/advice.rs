@@ -1,4 +1,5 @@
-//! Advice for an operator whose primary does not list this process. Pure.
+//! Builds the message that tells an operator how to add or update the learner, when the primary's
+//! member list lacks this instance's peer URL. Pure.
 
 use crate::etcd::commands::Reached;
 use crate::etcd::ids::ClusterId;
@@ -6,18 +7,18 @@ use crate::etcd::member::Member;
 use crate::etcd::version::Version;
 use crate::text::{Escape as _, Message, ToMessage, message};
 
-/// No member of the primary has our URL.
+/// No member of the primary has this instance's peer URL.
 #[derive(Debug)]
 pub(super) struct NotListed<'a> {
     pub(super) cluster: ClusterId,
     pub(super) members: &'a [Member],
-    /// Ours.
+    /// This instance's peer URL.
     pub(super) url: &'a str,
     pub(super) stream: &'a str,
-    /// The primary's, if that is known.
+    /// The primary's etcd version, if known.
     pub(super) release: Option<Version>,
     pub(super) primary: &'a Reached,
-    /// Whether another replica has the lock. The learner must keep its URL then.
+    /// Another instance holds the lock, so the learner must keep that instance's URL.
     pub(super) is_waiting: bool,
 }
 
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_to_be_added_by_whoever_may() {
+    fn advice_is_to_add_a_learner_if_there_is_none() {
         let members = [member(1, "http://a:2380", false)];
         assert_eq!(
             said(&members, "3.5.33", false),
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_with_another_url_is_updated_where_it_stays_a_learner() {
+    fn member_update_is_advised_only_if_the_version_keeps_the_learner_flag() {
         let members = [
             member(1, "http://a:2380", false),
             member(0xabc, "http://localhost:2390", true),
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_replica_never_takes_the_url_of_the_writer() {
+    fn advice_for_a_passive_instance_keeps_the_url_of_the_active_one() {
         let members = [member(0xabc, "http://writer:2390", true)];
         for (release, restarts) in [("3.4.45", true), ("3.7.0", false)] {
             let said = advice(&members, release, false, true);

@@ -1,4 +1,5 @@
-//! Finds the primary when its members were replaced, and the configured URLs lead nowhere. IO.
+//! Finds the primary's current peer and client URLs when its members were replaced and the
+//! configured URLs no longer respond. IO.
 
 use super::App;
 use super::meet::JOIN_TIMEOUT;
@@ -12,8 +13,9 @@ use crate::pipeline::reserved;
 use crate::replica::standby::Standby as _;
 
 impl App {
-    /// Asks the members that dial our peer port, which send their own peer URLs. Only members of
-    /// the checkpoint's primary count, so a new stream never follows a caller.
+    /// Queries the members that connect to this instance's peer port, which send their own peer
+    /// URLs. Only members of the checkpoint's primary are accepted, so a new stream never follows
+    /// an incoming connection.
     pub(super) async fn find_through_callers(&self) -> Option<Enrollment> {
         let mut callers = self.transport.callers();
         callers.retain(|(_, url)| is_as_secure(url, &self.peers.urls));
@@ -21,7 +23,7 @@ impl App {
             return None;
         }
         let key = reserved::checkpoint_key(&self.turn.config.replica.stream);
-        // The next attempt follows within seconds.
+        // Errors are ignored, as the next attempt follows within seconds.
         let stored = self.turn.standby().read(&key).await.ok()??;
         let primary = Checkpoint::decode(&stored.value).ok()?.primary;
         let urls = callers.into_iter().filter(|(of, _)| *of == primary);
@@ -45,7 +47,8 @@ impl App {
     }
 }
 
-/// The client URLs in the member list, if they are not the configured ones and a member responds.
+/// Returns the voters' client URLs from the member list, if any of them is not configured and a
+/// member responds.
 pub(super) async fn client_urls(
     transport: &Transport,
     configured: &Client,
@@ -64,7 +67,8 @@ pub(super) async fn client_urls(
     (!readings.is_empty()).then_some(urls)
 }
 
-/// A URL that was not configured must not drop TLS: a password would be sent there.
+/// A discovered URL must use TLS exactly if the configured URLs do, because a password may be sent
+/// to it.
 pub(in crate::daemon) fn is_as_secure(url: &str, configured: &[String]) -> bool {
     let is_tls = |url: &str| url.starts_with("https://");
     is_tls(url) == configured.iter().any(|url| is_tls(url))

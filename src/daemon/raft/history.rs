@@ -1,4 +1,5 @@
-//! Makes sure that the primary still has the history that the standby was made from. IO.
+//! Checks that the primary still has the standby's history when the learner's member id differs
+//! from the checkpoint's: either the learner was added again, or the primary was restored. IO.
 
 use std::time::Duration;
 
@@ -18,11 +19,11 @@ const FIRST_WAIT: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 impl App {
-    /// True if the primary has another history, and the standby is to become its copy, as the
-    /// checkpoint in it says now; none if told to stop.
+    /// Returns true if the primary has a new history and the standby's checkpoint is now marked for
+    /// a full copy. Returns `None` on shutdown.
     ///
     /// # Errors
-    /// If it has another one, and the standby is to stay as it is.
+    /// If the primary has a new history and `--on-new-history` is `halt`.
     pub(super) async fn has_new_history(
         &self,
         joined: &Enrollment,
@@ -31,7 +32,7 @@ impl App {
         let (us, before) = (joined.identity.us, checkpoint.member);
         let holds_nothing =
             checkpoint.index == RaftIndex(0) && checkpoint.phase == checkpoint::Phase::Streaming;
-        // A stream from files had no member.
+        // A stream that was replayed from files has no member id.
         if before == us || before == MemberId(0) || holds_nothing || checkpoint.is_by_content() {
             return Ok(Some(false));
         }
@@ -66,7 +67,7 @@ impl App {
             if let Some(known) = former::ask(tls, joined, former, ANSWER_TIMEOUT).await {
                 return known;
             }
-            // Another replica may reach members that know it.
+            // Another instance may be able to reach members that know the former member id.
             let what = "asking the primary whether it still has the history of the standby";
             let phase = Phase::Joining(what.into());
             self.turn.board.phase.send_replace(phase);

@@ -1,4 +1,5 @@
-//! Brings the standby to where entries can go on: to the state of a snapshot, or to nothing.
+//! Brings the standby to a state from which the raft source can apply entries, by installing a
+//! snapshot or by emptying the standby. Also aborts a snapshot transfer that stalls the leader.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -28,8 +29,8 @@ use crate::watch::WatchedPrimary;
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
 impl App {
-    /// Ends a leader's snapshot transfer if that leader stalls meanwhile, as it does when a
-    /// defragmentation waits for the transfer. Only its client URL shows that.
+    /// Aborts a snapshot transfer if the sending leader stalls, as it does when a defragmentation
+    /// waits for the transfer. The stall is visible only at the leader's client URL.
     pub(super) async fn release_stalled_leaders(&self) -> Infallible {
         if let Some(members) = self.turn.primary() {
             join_all(members.each().map(|member| self.release_if_stalled(member))).await;
@@ -50,7 +51,7 @@ impl App {
             let leader = transfer.offer.from;
             match endpoint.probe().await {
                 Ok(member) => seen.extend(member),
-                // Another member that hangs must not end every transfer.
+                // A stalled member other than the leader must not abort every transfer.
                 Err(stalled) if seen.iter().eq([&leader]) => {
                     self.transport.fail_snapshot(leader, &stalled);
                 }
@@ -59,8 +60,8 @@ impl App {
         }
     }
 
-    /// Gives a standby that a watch wrote its place in the raft log. No revision tells its index,
-    /// so a snapshot is fetched; only the revisions after the checkpoint are written.
+    /// Converts a standby from the watch source to the raft source. A revision does not determine a
+    /// raft index, so a snapshot is fetched; only the revisions after the checkpoint are written.
     pub(super) async fn leave_watch(
         &self,
         replica: &mut Replica<Etcd>,
@@ -90,8 +91,7 @@ impl App {
         installed.map_err(|error| Fatal::new(error.halt().exit, error))
     }
 
-    /// Waits for a snapshot, as the standby is between two states of the primary, or `resync` asked
-    /// for one.
+    /// Waits for a snapshot, because an installation was interrupted or `resync` has requested one.
     pub(super) async fn await_snapshot(&self, source: &mut LearnerChannels) -> Option<Delivery> {
         tracing::warn!(
             "waiting for a snapshot of the primary, to be compared with the standby. A leader \
@@ -106,7 +106,7 @@ impl App {
         self.turn.unless_stopped(source.deliveries.recv()).await?
     }
 
-    /// Installs a snapshot. Ends early if the learner does.
+    /// Installs a snapshot. Returns early if the learner stops.
     pub(super) async fn install(
         &self,
         session: &mut StreamContext,
@@ -133,7 +133,8 @@ impl App {
         unfinished::keep(&self.turn.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = Box::pin(replica.install(target, rules)) => installed,
-            // Nothing is delivered meanwhile.
+            // The learner delivers nothing during an installation, so this means that it has
+            // stopped.
             _ended = source.deliveries.recv() => return Ok(Break(None)),
             () = self.turn.stop.cancelled() => {
                 tracing::info!("stopped while a snapshot is being installed");
@@ -151,7 +152,8 @@ impl App {
         Ok(Break(Some(error.halt())))
     }
 
-    /// Empties the standby of all keys in scope, for the primary's log from its first entry.
+    /// Deletes all keys in scope from the standby, so that the primary's log can be applied from
+    /// its first entry.
     pub(super) async fn empty(&self, replica: &mut Replica<Etcd>) -> ControlFlow<Option<Halt>> {
         match self.turn.unless_stopped(Box::pin(replica.restart())).await {
             Some(Ok(())) => Continue(()),

@@ -1,4 +1,6 @@
-//! Keeps checking on the primary's client URLs that the standby has not diverged from it. IO.
+//! Verifies that the standby has not diverged: every second, compares the revisions that the
+//! primary's members report at their client URLs with the replicated revision at the same index.
+//! IO.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,15 +15,15 @@ use crate::replica::Proof;
 use crate::status::Board;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// A round takes longer only if this process was suspended, and then its readings are old.
+/// A round takes longer only if this instance was suspended, and its readings are then stale.
 const ROUND_MAX: Duration = Duration::from_secs(4);
 
-/// How often the member list is tried while no known client URL responds.
+/// How often to try the URLs in the member list while no known client URL responds.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
-/// Each denial costs the member a line in its log.
+/// The member logs a line for each denied request.
 const RETRY_DENIED_AFTER: Duration = Duration::from_secs(60);
 
-/// Until dropped.
+/// Runs until the future is dropped.
 pub(super) async fn watch(
     client: Client,
     primary: ClusterId,
@@ -72,13 +74,15 @@ pub(super) async fn watch(
         }
         let committed = readings.iter().map(|reading| reading.second.committed);
         if let Some(committed) = committed.max() {
-            // Entries that the standby lacks by then are compared in a later round.
+            // Entries that the standby is still missing after the wait are compared in a later
+            // round.
             let follows = history.wait_for(|history| history.last() >= committed);
             let _late = tokio::time::timeout(PERIOD, follows).await;
         }
         if phase.has_changed().unwrap_or_default() {
             phase.mark_unchanged();
-            // A proof for the previous state does not hold for the one that a snapshot installed.
+            // Results for the previous state do not apply to the state that a snapshot has
+            // installed.
             proof = Proof::default();
         }
         if asked.elapsed() <= ROUND_MAX {
@@ -90,7 +94,7 @@ pub(super) async fn watch(
 }
 
 impl App {
-    /// Waits until it is known that the standby differs from the primary.
+    /// Waits until the standby is known to have diverged from the primary.
     pub(super) async fn differs(&self) -> Halt {
         let mut proof = self.turn.board.proof.subscribe();
         let known = |proof: &Option<Proof>| {

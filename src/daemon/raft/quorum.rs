@@ -1,25 +1,26 @@
-//! Whether the primary has a quorum without this process, where it counts it as a voter. Pure.
+//! Quorum arithmetic for a learner that was promoted to a voter: decides whether the primary still
+//! has a quorum without this member. Pure.
 
 use std::collections::BTreeSet;
 
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 
-/// True if the other voters that answer are a majority of them. If not, the primary takes writes
-/// only with the help of this one.
+/// True if a majority of the other voters is reachable. Otherwise the primary can commit writes
+/// only with this member's acknowledgements.
 pub(super) fn can_spare(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> bool {
     let (up, down) = others(us, members, answering);
     up > down
 }
 
-/// True if the other voters that answer are a majority with this one, and none without it.
+/// True if the reachable voters form a majority with this member, but not without it.
 pub(super) fn completes(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> bool {
     let (up, down) = others(us, members, answering);
     let all = up + down + 1;
     up == all / 2
 }
 
-/// How many of the other voters answer, and how many do not.
+/// Counts the other voters that are reachable and unreachable.
 fn others(us: MemberId, members: &[Member], answering: &BTreeSet<MemberId>) -> (usize, usize) {
     let voters = members
         .iter()
@@ -34,7 +35,7 @@ mod tests {
 
     const US: MemberId = MemberId(99);
 
-    /// This process and so many other voters.
+    /// This member and `others` further voters.
     fn voters(others: u64) -> Vec<Member> {
         let member = |id| Member {
             id: MemberId(id),
@@ -47,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_not_lost_by_our_removal() {
+    fn removal_is_allowed_only_if_the_quorum_survives() {
         for (others, up, can) in [
             (1, 1, true),
             (1, 0, false),
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_needed_where_one_vote_is_missing() {
+    fn member_is_needed_when_exactly_one_vote_is_missing() {
         for others in 1..=9 {
             let voters = voters(others);
             let all = others + 1;

@@ -1,4 +1,5 @@
-//! Captures committed entries on their way to the standby, where that is asked for.
+//! Passes committed entries to the capture log before they go to the standby, if `--capture` is
+//! set.
 
 use super::App;
 use super::stream::StreamContext;
@@ -11,7 +12,7 @@ use crate::pipeline::CommittedEntry;
 use crate::replay::capture::Capture;
 
 impl App {
-    /// Captures the entries after a checkpoint.
+    /// Starts or repositions the capture, so that it continues after `checkpoint`.
     pub(super) fn start_capture(
         &self,
         session: &mut StreamContext,
@@ -38,7 +39,7 @@ impl App {
 
     pub(super) async fn record(&self, session: &mut StreamContext, entries: &[CommittedEntry]) {
         if let Some(capture) = &mut session.capture {
-            // The lowest release of the primary's voters, by whose rules entries are read.
+            // The lowest etcd version among the primary's voters, whose rules apply to the entries.
             let release = self.transport.versions().map(|versions| versions.server);
             capture.write(entries, release).await;
         }
@@ -50,7 +51,7 @@ fn place(checkpoint: &Checkpoint) -> Snapshot {
     Snapshot {
         index: checkpoint.index,
         term: checkpoint.term,
-        // A log that begins with the cluster names its members itself.
+        // A log that starts at index 1 defines the members through its own conf changes.
         conf_state: (checkpoint.index > RaftIndex(0)).then(|| ConfState {
             voters: ids(&checkpoint.voters),
             learners: ids(&checkpoint.learners),

@@ -1,4 +1,5 @@
-//! Which releases of etcd the primary's members run, followed through upgrades and downgrades.
+//! Tracks the etcd versions of the primary's members through upgrades and downgrades, and publishes
+//! them to the pipeline, which applies each entry under the rules of those versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use crate::peer::join::Enrollment;
 use crate::pipeline::resolve::{Rules, UnknownVersion, Version};
 use crate::pipeline::{Judge, ReleaseAnswer, Seen, Span, Started};
 
-/// The primary's release when we joined.
+/// The primary's etcd version when the learner joined.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Release {
     version: Version,
@@ -29,17 +30,17 @@ pub(super) struct Asking {
     pub(super) learner: watch::Receiver<learner::LearnerView>,
 }
 
-/// Time between two checks of the members' releases, for the log.
+/// How often the members' versions are checked for changes.
 const PERIOD: Duration = Duration::from_secs(2);
-/// Until a member that did not answer is asked again.
+/// Retry interval for a member that did not respond.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Another release than before counts if it is named once more after this time: by then the log has
-/// the start of the member that named it first, and the leader has told us the commit index of that
-/// moment.
+/// A changed version is accepted only if the member reports it again after this time. By then the
+/// log contains the start of the member that reported it first, and the leader has sent the commit
+/// index of that moment.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
-/// A member that does not respond for this long may be gone for good.
+/// A member that does not respond for this long may be gone permanently.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Answers that are kept, more than entries can wait for.
+/// How many responses are kept: more than the pending entries can be waiting for.
 const ANSWERS_MAX: usize = 1_000;
 
 impl Release {
@@ -55,7 +56,7 @@ impl Release {
         Ok(Self { version, rules })
     }
 
-    /// The releases known before members are asked again.
+    /// The initial versions, before any member is queried again.
     pub(super) fn seen(self) -> Seen {
         Seen {
             running: Span::one(self.version),
@@ -63,7 +64,8 @@ impl Release {
         }
     }
 
-    /// Asks a member for its release as soon as that is unknown, until the replica stops listening.
+    /// Queries a member's version whenever it becomes unknown, until the replica drops the receiver
+    /// of `judge`.
     pub(super) async fn follow(
         self,
         asking: Asking,
@@ -110,7 +112,7 @@ impl Release {
     }
 }
 
-/// An error if the rules of a release are not known that runs now.
+/// Fails if a currently running version has no known rules.
 fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
     let answered = seen.answers.last().and_then(|answer| answer.runs);
     let running = [seen.running.lowest, seen.running.highest];
@@ -119,8 +121,9 @@ fn rules_of_all(seen: &Seen) -> Result<(), UnknownVersion> {
 }
 
 impl Asking {
-    /// True if the primary has outlived the member under another leader. The other members define
-    /// the result of each entry then. A member that returns logs a new start.
+    /// True if the primary has kept running under another leader while the member was unresponsive.
+    /// The other members then define the result of each entry. A member that comes back logs a new
+    /// start.
     fn has_other_leader(&self, member: MemberId, asked: Instant) -> bool {
         let learner = self.learner.borrow();
         learner.leader.is_some_and(|leader| leader != member)
@@ -129,9 +132,9 @@ impl Asking {
                 .is_some_and(|heard| heard > asked + PATIENCE / 2)
     }
 
-    /// Asks until there is an answer that counts.
+    /// Queries a member's version until it is confirmed, or the member counts as gone.
     async fn ask(mut self, member: MemberId, started: Started) -> ReleaseAnswer {
-        // Only a leader can tell the commit index from before the question.
+        // Only a leader can report the commit index from before the query.
         let heard = self.learner.wait_for(|view| view.leader.is_some()).await;
         let _stopped = heard.map(drop);
         let before = started.before.filter(|span| span.lowest == span.highest);

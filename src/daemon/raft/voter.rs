@@ -1,8 +1,9 @@
-//! Gets this process removed from the primary if it has been made a voter. IO.
+//! Removes etcd-syncer's member from the primary if the learner was promoted to a voter. IO.
 //!
-//! No leader is elected with its help, so a primary of one member that is restarted would never
-//! have one again, and one of three would not survive the loss of its leader. Acknowledging at once
-//! (module `peer::voter`) keeps writes and the removal going until then.
+//! etcd-syncer never votes. A single-member primary would therefore never elect a leader after a
+//! restart, and a three-member primary would not survive the loss of its leader. Until the removal,
+//! entries are acknowledged immediately (module `peer::voter`), so that writes and the removal can
+//! commit.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -21,18 +22,18 @@ use crate::peer::join::{self, Enrollment};
 use crate::status::{Board, Joined, Phase};
 use crate::text::{Command, Side, ToMessage as _, message};
 
-/// An operator who promoted it by mistake and undoes it at once should not find it gone.
-/// Until it is gone, the loss of the leader may leave the primary without one.
+/// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
+/// the member is removed, losing the leader may leave the primary without one.
 const GRACE: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// A member gives up a change of the membership after 7 s by default.
+/// By default, etcd times out a membership change after 7 s.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Has this member removed whenever it is a voter.
+/// Removes this member from the primary whenever it becomes a voter.
 pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transport) -> Infallible {
     let mut is_voter = transport.is_voter();
     loop {
-        // The transport is here as long as we are.
+        // The borrowed transport keeps the sender alive, so the wait cannot fail.
         drop(is_voter.wait_for(|is_voter| *is_voter).await);
         board.learner.send_modify(|view| view.is_voter = true);
         let Some(us) = transport.identity().map(|identity| identity.us) else {
@@ -71,14 +72,16 @@ pub(super) async fn withdraw(config: &Config, board: &Board, transport: &Transpo
     }
 }
 
-/// Makes sure that the removal outlives a crash of the primary, before the process ends.
+/// Makes the removal survive a crash of the primary. Called before the instance exits.
 ///
-/// A member that was killed knows its log, and only with the next entry how far it was committed.
-/// If our removal was the last one, we would be a voter again, and one of two could never be the
-/// leader again. Removing us once more does nothing but to leave such an entry.
+/// A killed member keeps its log, but its commit index reaches the disk only with the next entry.
+/// If the removal were the last entry, this member would be a voter again after the restart, and a
+/// primary with one real member could never elect a leader. Repeating the removal has no effect
+/// other than appending another entry.
 ///
 /// # Source
-/// etcd `server/storage/wal/wal.go` Save, which does not write a lone commit index at once.
+/// etcd `server/storage/wal/wal.go`, `Save`, which does not immediately write a change of only the
+/// commit index.
 pub(super) async fn settle(config: &Config, transport: &Transport) {
     let us = transport.identity().map(|identity| identity.us);
     if let Some(us) = us.filter(|_| config.primary.is_some() && *transport.is_voter().borrow())
@@ -88,7 +91,7 @@ pub(super) async fn settle(config: &Config, transport: &Transport) {
     }
 }
 
-/// Removes the member by the first endpoint that does it.
+/// Tries each endpoint until one removes the member.
 async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<(), String> {
     let Some(primary) = &config.primary else {
         return Err("--primary-endpoints are not given".to_owned());
@@ -102,7 +105,7 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
     let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
     let mut errors = Vec::new();
     for endpoint in primary.endpoints() {
-        // One member may be restarted just now, or have no leader.
+        // A member may be restarting, or have no leader.
         let member = primary.member(endpoint);
         let asked = Box::pin(member.remove_member(us));
         let error = match timeout(REMOVE_TIMEOUT, asked).await {
@@ -115,12 +118,12 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
     Err(errors.join("; "))
 }
 
-/// Acknowledges everything until the primary has removed this member, and leaves the standby as it
-/// is: acknowledged entries may be lost here, and the leader does not send them again. Returns if
-/// the process is told to stop.
+/// Acknowledges all entries until the primary has removed this member, without writing to the
+/// standby: acknowledged entries may be lost here, and the leader never resends them. Returns `Ok`
+/// on shutdown.
 ///
 /// # Errors
-/// With [`Exit::Removed`] once it is removed.
+/// With [`Exit::Removed`] once the member is removed.
 pub(super) async fn stay(
     config: &Config,
     board: &Board,
@@ -150,7 +153,8 @@ pub(super) async fn stay(
 }
 
 impl App {
-    /// The same for a process that has not joined yet.
+    /// Joins the primary and runs `stay`, for an instance that finds itself listed as a voter at
+    /// start-up.
     pub(super) async fn join_as_voter(&self, found: Enrollment) -> Result<Exit, Fatal> {
         self.turn.board.joined.send_replace(Some(Joined {
             primary: found.identity.cluster,

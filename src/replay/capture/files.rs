@@ -1,10 +1,10 @@
-//! The files of a captured log. IO.
+//! Writes the WAL files of a captured log, for the capture thread. IO.
 //!
-//! Each file starts with the position from which it continues. So a new file begins when the
-//! process starts, when the primary's release changes, and after missing entries.
+//! Each file starts with the position from which it continues. A new file therefore starts when the
+//! instance starts, when the primary's etcd version changes, and after missing entries.
 //!
-//! Entries hold values and passwords, so only the owner may read the files. They are synced when
-//! they are full and at the end: more often would slow down a standby on the same disk.
+//! Entries contain values and passwords, so only the owner may read the files. A file is synced
+//! when it is full and at shutdown; syncing more often would slow down a standby on the same disk.
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
@@ -26,9 +26,9 @@ pub(super) struct CaptureFiles<'a> {
     path: &'a Path,
     _lock: File,
     writer: WalWriter,
-    /// The last entry in them.
+    /// The last entry in the files.
     last: (RaftIndex, Term),
-    /// Number of the next file.
+    /// Sequence number of the next file.
     sequence: u64,
     open: Option<OpenSegment>,
 }
@@ -40,7 +40,7 @@ struct OpenSegment {
     release: Option<Version>,
 }
 
-/// As in etcd.
+/// The segment size of etcd's own WAL.
 const FILE_BYTES: u64 = 64_000_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ impl<'a> CaptureFiles<'a> {
     }
 
     /// Skips entries that are already captured: after a restart, the primary resends all entries
-    /// that the standby lacks.
+    /// that the standby is missing.
     pub(super) fn write(
         &mut self,
         mut place: Snapshot,
@@ -167,7 +167,7 @@ impl<'a> CaptureFiles<'a> {
         Ok(())
     }
 
-    /// Ends a file and begins the next one, which continues from `place`.
+    /// Syncs the current file and starts the next one, which continues from `place`.
     fn begin_file(
         &mut self,
         full: Option<OpenSegment>,
@@ -190,7 +190,7 @@ impl<'a> CaptureFiles<'a> {
         };
         let mut head = Vec::new();
         self.writer.head(place, &mut head);
-        // A file has its name once its head is on the disk.
+        // The file gets its final name only once its header is on disk.
         let unfinished = self.path.join("next.tmp");
         let mut file = File::options()
             .write(true)
@@ -255,7 +255,7 @@ mod tests {
         indexes.map(entry).collect()
     }
 
-    /// Goes on from a place, as a process of its own would.
+    /// Opens the files and appends after `place`, as a restarted instance would.
     fn write(
         path: &Path,
         place: Snapshot,
@@ -286,12 +286,12 @@ mod tests {
         let file = path.join(file.to_string());
         let mode = std::fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // The last write is the end of an entry and a state.
+        // Tear the last write, which ends with an entry and a hard state.
         let bytes = std::fs::read(&file).unwrap();
         std::fs::write(&file, &bytes[..bytes.len() - 40]).unwrap();
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4]);
         assert_eq!(open(path).commit(), RaftIndex(4), "captured is committed");
-        // Nothing new, then something.
+        // First only entries that are already captured, then new entries.
         write(path, place(2, 2), 3..=4).unwrap();
         assert_eq!(open(path).files().len(), 1);
         write(path, place(3, 2), 4..=7).unwrap();
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_release_and_missing_entries_are_noted() {
+    fn version_changes_and_gaps_are_recorded() {
         let folder = tempfile::tempdir().unwrap();
         let mut files = CaptureFiles::open(folder.path(), US).unwrap();
         let mut changed = entries(1..=2, 2);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_not_ours_is_left_as_it_is() {
+    fn a_locked_or_foreign_log_is_not_modified() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         write(path, place(0, 0), 1..=5).unwrap();
@@ -346,7 +346,7 @@ mod tests {
         let error = CaptureFiles::open(path, other).unwrap_err().to_string();
         let words = "it holds the log of member 8 of cluster 7, and we are member 9";
         assert!(error.starts_with(words), "{error}");
-        // Another history, at the last entry and after it.
+        // A different history, detected at the last captured entry and after it.
         for start in [place(5, 3), place(4, 3), place(9, 1)] {
             let next = start.index.0 + 1;
             let error = write(path, start, next..=next + 1);

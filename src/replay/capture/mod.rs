@@ -1,8 +1,9 @@
-//! Captures the learner's entries as a log in etcd's WAL format. IO.
+//! Implements `--capture`: records the learner's committed entries in etcd's WAL format, for a
+//! later replay. This file has the queue and the writer thread; `files` writes the WAL files. IO.
 //!
-//! Entries go to a writer thread before they go to the standby. The stream waits briefly for it, so
-//! that a killed process leaves no gap, but continues if the disk hangs or fails. Entries are then
-//! buffered in memory, and those that do not fit are missing from the log.
+//! Entries go to the writer thread before they go to the standby. Replication waits briefly for
+//! each write, so that a killed instance leaves no gap, but continues if the disk hangs or fails.
+//! Entries are then buffered in memory, and those that do not fit are missing from the log.
 
 mod files;
 
@@ -25,19 +26,19 @@ use files::CaptureFiles;
 #[derive(Debug)]
 pub struct Capture {
     batches: mpsc::UnboundedSender<CaptureBatch>,
-    /// A permit for each byte that may wait for the disk.
+    /// One permit for each byte that may be queued for the disk.
     room: Arc<Semaphore>,
-    /// Dropped at the end, after which a disk that fails is not tried again.
+    /// Dropped at shutdown, which stops the thread from retrying a failed write.
     retrying: blocking::Sender<Infallible>,
     ended: oneshot::Receiver<()>,
-    /// The last entry seen.
+    /// The position of the last entry seen.
     place: Snapshot,
     is_late: bool,
 }
 
 #[derive(Debug)]
 struct CaptureBatch {
-    /// The entry before the first one.
+    /// The position before the first entry.
     place: Snapshot,
     entries: Vec<CommittedEntry>,
     _room: OwnedSemaphorePermit,
@@ -46,7 +47,7 @@ struct CaptureBatch {
 const WAITING_BYTES_MAX: u32 = 64 << 20;
 /// Memory overhead of an entry.
 const ENTRY_BYTES: usize = 128;
-/// How long the stream waits for a disk that has kept up so far. Most writes take microseconds.
+/// How long replication waits for a disk that has kept up so far. Most writes take microseconds.
 const WRITE_PATIENCE: Duration = Duration::from_millis(100);
 const END_PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_EVERY: Duration = Duration::from_secs(10);
@@ -85,12 +86,12 @@ impl Capture {
         })
     }
 
-    /// The next entry is the one after `place`.
+    /// Sets the position that the next entry follows.
     pub fn go_to(&mut self, place: Snapshot) {
         self.place = place;
     }
 
-    /// `release` is the primary's current release.
+    /// `release` is the primary's current etcd version.
     pub async fn write(&mut self, entries: &[CommittedEntry], release: Option<Version>) {
         self.place.release = release.or(self.place.release);
         let place = self.place.clone();
@@ -124,7 +125,7 @@ impl Capture {
         }
     }
 
-    /// Waits until everything is on the disk, and ends.
+    /// Waits, with a timeout, until the thread has written and synced all entries.
     pub async fn finish(self) {
         drop((self.batches, self.retrying));
         if timeout(END_PATIENCE, self.ended).await.is_err() {
@@ -133,7 +134,8 @@ impl Capture {
     }
 }
 
-/// Where the log goes if `--capture` names `path`: up to release 61993ad that was a file.
+/// Returns the capture directory for `--capture path`. Up to etcd-syncer 61993ad the capture was a
+/// single file, which is kept.
 fn folder_of(path: PathBuf) -> PathBuf {
     if !path.is_file() {
         return path;
@@ -148,12 +150,12 @@ fn folder_of(path: PathBuf) -> PathBuf {
     folder
 }
 
-/// The thread's side.
+/// The state of the writer thread.
 struct CaptureThread<'a> {
     path: &'a Path,
     member: Metadata,
     retries: &'a blocking::Receiver<Infallible>,
-    /// None after an error: reopening the files shows how much was written.
+    /// `None` after an error: reopening the files shows how much was written.
     files: Option<CaptureFiles<'a>>,
     /// The last error that was logged.
     said: String,
@@ -171,7 +173,8 @@ impl CaptureThread<'_> {
         self.files.map_or(Ok(()), CaptureFiles::finish)
     }
 
-    /// Retries opening and writing until it succeeds; false if the process stops first.
+    /// Retries opening and writing until both succeed. Returns false if the instance shuts down
+    /// first.
     fn persist(&mut self, batch: Option<&CaptureBatch>) -> bool {
         while let Err(error) = self.attempt(batch) {
             self.files = None;
@@ -206,7 +209,7 @@ impl CaptureThread<'_> {
     }
 }
 
-/// Moves on to the next entry.
+/// Advances `place` to `entry`.
 fn advance(place: &mut Snapshot, entry: &CommittedEntry) {
     place.index = entry.entry.index;
     place.term = entry.entry.term;
@@ -246,7 +249,7 @@ mod tests {
     };
 
     #[tokio::test(start_paused = true)]
-    async fn a_directory_that_cannot_be_written_holds_up_the_stream_once() {
+    async fn an_unwritable_directory_delays_replication_only_once() {
         let mut capture = Capture::start("/dev/null/log".into(), US).unwrap();
         let started = tokio::time::Instant::now();
         for _ in 0..100 {
@@ -257,12 +260,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_by_a_disk_that_fails_for_a_moment() {
+    fn a_transient_disk_failure_loses_no_entries() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("file");
         std::fs::write(&file, "in the way").unwrap();
         let path = file.join("log");
-        // Each attempt is the last one.
+        // With the sender dropped, `persist` never retries.
         let (_, retries) = blocking::channel();
         let mut log = CaptureThread {
             path: &path,
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_an_older_release_stays_as_it_is() {
+    fn a_capture_file_of_an_older_release_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("primary.log");
         assert_eq!(folder_of(file.clone()), file);
@@ -296,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_disk_that_hangs_holds_up_the_stream_once_and_takes_no_more_memory() {
+    async fn a_hung_disk_delays_replication_once_and_memory_stays_bounded() {
         let (batches, mut received) = mpsc::unbounded_channel();
         let (_end, ended) = oneshot::channel();
         let (retrying, _retries) = blocking::channel();
@@ -314,7 +317,7 @@ mod tests {
             capture.write(std::slice::from_ref(&half), None).await;
         }
         assert!(started.elapsed() < WRITE_PATIENCE * 2);
-        // The third had no room. Once one is written, the next one has.
+        // The third batch did not fit. Once a batch is written, the next batch fits.
         assert!(received.try_recv().is_ok());
         capture.write(&[entry(1)], None).await;
         assert!(received.try_recv().is_ok() && received.try_recv().is_ok());

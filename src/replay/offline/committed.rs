@@ -1,4 +1,4 @@
-//! An entry of a log file in the form in which the learner delivers it. Pure.
+//! Converts WAL entries to the form in which the learner delivers committed entries. Pure.
 
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::pb::raftpb;
@@ -19,7 +19,8 @@ pub fn committed(entry: raftpb::Entry) -> Committed {
     }
 }
 
-/// Adds the members after the entry, if it changes them, and keeps `membership` up to date.
+/// Applies a conf change to `membership`, and attaches the new members to the entry if they
+/// changed.
 pub fn with_members(
     membership: &mut Membership,
     entry: Committed,

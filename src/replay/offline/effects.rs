@@ -1,7 +1,8 @@
-//! Resolves the entries of a log offline. Pure.
+//! Computes the effect of each entry in a log without a standby. Pure.
 //!
-//! An entry that compares values by order needs these values. There is no standby to ask, so the
-//! values of the keys that are ever compared so are kept; a first pass over the log finds them.
+//! A transaction that compares values with less-than or greater-than needs the values themselves.
+//! There is no standby to read them from, so a first pass over the log finds the keys of such
+//! comparisons, and their values are kept in memory.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::pipeline::resolve::{
     PrimaryState, Resolution, ResolveError, Resolved, Rules, Value, Values,
 };
 
-/// The keys whose values some entry compares by order.
+/// The keys whose values some entry compares with less-than or greater-than.
 #[derive(Clone, Debug, Default)]
 pub struct Compared(RangeSet);
 
@@ -27,9 +28,9 @@ pub struct Effects {
     values: BTreeMap<Bytes, Bytes>,
 }
 
-/// The number of a compare's target that means the value.
+/// `Compare.CompareTarget.VALUE` in etcd's `rpc.proto`.
 const TARGET_VALUE: i32 = 3;
-/// The numbers of compares that need no order.
+/// `EQUAL` and `NOT_EQUAL` of `Compare.CompareResult`, which a digest can decide.
 const EQUALITIES: [i32; 2] = [0, 3];
 
 impl Compared {
@@ -84,7 +85,7 @@ impl Effects {
         &self.state
     }
 
-    /// Gives the value of a key that existed before the first entry.
+    /// Supplies the value of a key that existed before the first entry.
     pub fn set_value(&mut self, key: &[u8], value: Bytes) {
         if self.compared.contains(key) {
             self.values.insert(Bytes::copy_from_slice(key), value);
@@ -108,7 +109,7 @@ impl Effects {
                     self.keep(&resolved);
                     return Ok(resolved);
                 }
-                // This ends, because each value is requested only once.
+                // The loop terminates, because each value is requested only once.
                 Resolution::NeedsValues(keys) => {
                     for key in keys {
                         let value = self.values.get(&key).cloned();
@@ -133,7 +134,7 @@ impl Effects {
             if let Some(Value::Given(value)) = &row.value
                 && self.compared.contains(key)
             {
-                // Copies: the entry's buffer is not to be held for them.
+                // Copy the bytes, so that they do not keep the entry's whole buffer alive.
                 let key = Bytes::copy_from_slice(key);
                 self.values.insert(key, Bytes::copy_from_slice(value));
             }

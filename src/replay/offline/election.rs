@@ -1,12 +1,12 @@
-//! Chooses the authoritative log among several. Pure.
+//! Chooses the authoritative log among those of several stopped members, by raft's election rule.
+//! Pure.
 //!
-//! An entry is committed when a majority of the voters has it. So the best log of any majority, by
-//! last term and then by length, holds every committed entry; this is why raft elects its owner.
-//! Its other entries may have been committed, and a cluster started from these members would commit
-//! them.
+//! An entry is committed when a majority of the voters has it. The most up-to-date log of any
+//! majority, by last term and then by length, therefore contains every committed entry. Its other
+//! entries may have been committed, and a cluster started from these members would commit them.
 //!
-//! A log counts only up to the first conf change after which the logs given are no majority: later
-//! commits may be in the missing logs.
+//! A log counts only up to the first conf change after which the available logs are no longer a
+//! majority: later commits may be in the missing logs.
 //!
 //! # Source
 //! raft `log.go`, `isUpToDate`; `raft.go`, `becomeLeader` and `maybeCommit`.
@@ -15,26 +15,26 @@ use std::collections::BTreeSet;
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
-/// One member's log, as far as an election looks at it.
+/// The properties of one member's log that an election depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub member: MemberId,
-    /// Term and index of its last entry.
+    /// Term and index of the last entry.
     pub last: (Term, RaftIndex),
-    /// The voters after each change of the membership after the known commit index, ascending.
+    /// The voters after each membership change beyond the known commit index, in ascending order.
     pub changes: Vec<(RaftIndex, BTreeSet<MemberId>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Election {
-    /// The candidate whose log holds everything up to `bound`; None without a majority.
+    /// The candidate whose log contains all entries up to `bound`; `None` without a majority.
     pub winner: Option<usize>,
-    /// The last entry that counts.
+    /// The last entry that is treated as committed.
     pub bound: RaftIndex,
 }
 
-/// Decides which log counts, and how far. All that lies up to `known` is committed, and `voters`
-/// are those as of that index.
+/// Decides which log is authoritative, and up to which index. All entries up to `known` are
+/// committed, and `voters` is the membership at that index.
 #[must_use]
 pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candidate]) -> Election {
     let present: BTreeSet<MemberId> = candidates.iter().map(|log| log.member).collect();
@@ -54,7 +54,7 @@ pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candi
         let Some((winner, log)) = entitled.max_by_key(|(_, log)| log.last) else {
             return undecided;
         };
-        // The best log may name voters whose logs are better still.
+        // The best log may add voters whose logs are more up to date still.
         let before = electorate.len();
         electorate.extend(log.changes.iter().flat_map(|(_, voters)| voters));
         if electorate.len() > before {

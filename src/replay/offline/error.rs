@@ -1,4 +1,4 @@
-//! Why data directories cannot be used.
+//! The errors that make data directories or captured logs unusable for a replay.
 
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::wal;

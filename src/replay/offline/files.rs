@@ -1,4 +1,5 @@
-//! The files of a data directory beside its log. IO.
+//! Reads the `member/snap` directory of an etcd data directory: the `.snap` files and the database.
+//! IO.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -11,7 +12,7 @@ use super::snap::{SnapFile, SnapName};
 use crate::etcd::ids::RaftIndex;
 use crate::snapshot::{self, DbFile, Raft};
 
-/// The folder of snapshots in a data directory.
+/// The `snap` directory of a data directory.
 #[derive(Clone, Debug)]
 pub(super) struct SnapFolder {
     path: PathBuf,
@@ -19,11 +20,11 @@ pub(super) struct SnapFolder {
     names: Vec<SnapName>,
 }
 
-/// A `.snap` file holds members, and keys of the v2 API if that was used.
+/// A `.snap` file contains the members, and the keys of the v2 API if that was used.
 const SNAP_BYTES_MAX: u64 = 256 << 20;
 
 impl SnapFolder {
-    /// Lists the snapshots of a data directory; a folder that is not there holds none.
+    /// Lists the snapshots of a data directory. A missing `snap` directory counts as empty.
     pub(super) fn of(data_dir: &Path) -> Result<Self, RecoveryError> {
         let nested = data_dir.join("member/snap");
         let path = if nested.is_dir() {
@@ -48,7 +49,7 @@ impl SnapFolder {
         self.names.iter().copied()
     }
 
-    /// None if the file is too long or malformed.
+    /// Returns `None` if the file is too large or malformed.
     pub(super) fn read(&self, name: SnapName) -> Result<Option<SnapFile>, RecoveryError> {
         let path = self.path.join(name.to_string());
         let file = File::open(&path).map_err(|error| io("open", &path, error))?;
@@ -61,9 +62,10 @@ impl SnapFolder {
         Ok(SnapFile::decode(name, Bytes::from(bytes)).ok())
     }
 
-    /// None if there is no database: the log alone may be enough.
+    /// Returns `None` if there is no database: the log alone may be enough.
     ///
-    /// A member killed between receiving and applying a snapshot has a second, newer database.
+    /// A member that was killed between receiving and applying a snapshot has a second, newer
+    /// database.
     ///
     /// # Source
     /// etcd `server/storage/backend.go`, `RecoverSnapshotBackend`.
@@ -82,7 +84,7 @@ impl SnapFolder {
     }
 }
 
-/// A member's database. No etcd can open it as long as this is held.
+/// A member's database. The file is locked, so etcd cannot open it while this value exists.
 #[derive(Debug)]
 pub struct MemberDatabase {
     pub path: PathBuf,
@@ -95,7 +97,7 @@ fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {
     match path.try_exists() {
         Ok(true) => {}
         Ok(false) => return Ok(None),
-        // The captured log of an older release is a file.
+        // The captured log of an older etcd-syncer release is a file, not a directory.
         Err(error) if error.kind() == ErrorKind::NotADirectory => return Ok(None),
         Err(error) => return Err(io("find", path, error)),
     }

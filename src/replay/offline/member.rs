@@ -1,4 +1,5 @@
-//! One member's data directory. IO.
+//! Opens and validates one stopped member's data directory, and reads its entries, commit index and
+//! membership. IO.
 
 use std::path::{Path, PathBuf};
 
@@ -77,8 +78,8 @@ impl MemberDir {
             return Err(RecoveryError::LogTooShort { dir, applied, last });
         }
         let start = self.wal.start().map_or(RaftIndex(0), |start| start.index);
-        // 0 is never stored: a server killed early has applied nothing on disk, and its log starts
-        // at the first entry.
+        // Index 0 means that none was stored: a server that was killed early has applied nothing on
+        // disk, and its log starts at the first entry.
         if applied < start && applied != RaftIndex(0) {
             return Err(RecoveryError::DatabaseTooOld {
                 dir,
@@ -89,7 +90,7 @@ impl MemberDir {
         Ok(())
     }
 
-    /// Its path, for messages.
+    /// The directory's path, for messages.
     #[must_use]
     pub fn name(&self) -> String {
         self.path.display().to_string()
@@ -115,7 +116,7 @@ impl MemberDir {
         self.database.as_ref()
     }
 
-    /// Up to where the log is known to be committed, from this directory alone.
+    /// The highest index that this directory alone proves to be committed.
     #[must_use]
     pub fn commit(&self) -> RaftIndex {
         let database = self.database.as_ref();
@@ -130,7 +131,8 @@ impl MemberDir {
         (term, index)
     }
 
-    /// The members as of a committed entry; None if the files do not reach back far enough.
+    /// Returns the membership at a committed entry, or `None` if the files do not reach back far
+    /// enough.
     pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
         let Some((base, mut membership)) = self.membership_base(index)? else {
             return Ok(None);
@@ -141,8 +143,8 @@ impl MemberDir {
         Ok(Some(membership))
     }
 
-    /// The nearest place at or before `index` from which the log goes on and at which the members
-    /// are known.
+    /// Finds an index at or before `index` at which the membership is known and from which the log
+    /// continues. Prefers the newest `.snap` file, then the newest snapshot record.
     fn membership_base(
         &self,
         index: RaftIndex,
@@ -204,8 +206,9 @@ impl MemberDir {
     }
 }
 
-/// The index at which the member was restored from a saved snapshot, if its log starts with that
-/// restore: conf changes, then a snapshot record. The log says nothing of the keys before it.
+/// Returns the index at which the member was restored from a saved snapshot, if its log starts with
+/// that restore: conf changes, then a snapshot record. The log does not contain the keys from
+/// before the restore.
 ///
 /// # Source
 /// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.
@@ -218,7 +221,7 @@ pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::
         return Ok(None);
     };
     let last = wal.last().map_or(RaftIndex(0), |(last, _)| last);
-    // Of a cluster that was not restored, some entry is of another kind.
+    // A cluster that was not restored has other kinds of entries before its first snapshot.
     for entry in wal.entries(RaftIndex(1), snapshot.index.min(last))? {
         if entry?.r#type != CONF_CHANGE {
             return Ok(None);

@@ -1,20 +1,22 @@
-//! The primary's log without a running primary: data directories of its members, and captured logs.
+//! Reads the primary's raft log without a running primary, from its members' data directories and
+//! from captured logs. This directory parses one member's files, and decides which entries of
+//! several members' logs are committed.
 //!
 //! ```text
-//!  data directory --MemberDir--> log, snapshots, how far it was committed
-//!        one or several --Recovery--> which entries count --> those after a checkpoint
+//!  data directory --MemberDir--> log, snapshots, commit index
+//!        one or several --Recovery--> committed entries --> those after a checkpoint
 //! ```
 //!
 //! No single file records the true commit index: a member's own may lag behind writes that clients
-//! saw succeed. With a majority of the voters, their best log by raft's election rule holds every
-//! committed entry. With fewer, entries beyond the known commit index are undetermined: they are
-//! listed, and not applied by default.
+//! saw succeed. Given a majority of the voters, the log that wins raft's election rule contains
+//! every committed entry. With fewer, entries beyond the known commit index are undetermined: they
+//! are listed, but not applied by default.
 //!
-//! This holds for directories as their members left them. One from an old backup has forgotten
-//! entries that its member had acknowledged, and counts as a voter all the same: nothing in it
-//! shows that. Such a copy must not be named together with others.
+//! This is true of directories as their members left them. A directory from an old backup lacks
+//! entries that its member had acknowledged, yet counts as a voter, and nothing in it reveals that.
+//! Such a copy must not be combined with other directories.
 //!
-//! Everything but `files` and `member` is pure.
+//! Only `files` and `member` do IO.
 //!
 //! # Source
 //! etcd `server/etcdserver/bootstrap.go`, `server/etcdserver/api/snap/snapshotter.go`,

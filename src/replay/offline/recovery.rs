@@ -1,5 +1,5 @@
-//! Combines the data directories of one cluster, and decides which entries count. Pure, but for
-//! reading logs.
+//! Combines the data directories of one cluster, decides which entries are committed, and iterates
+//! over them for a replay. Does no IO other than reading the logs.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,9 @@ use crate::pipeline::entry::Committed;
 /// The evidence that the entries up to the bound are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitEvidence {
-    /// A member's commit index. Later entries are undetermined, as too few voters are here.
+    /// A member's commit index. Later entries are undetermined, as too few voters are available.
     Known,
-    /// A majority of the voters is here, and this is the best of their logs.
+    /// A majority of the voters is available, and this member has the most up-to-date log.
     Elected { member: MemberId },
 }
 
@@ -48,7 +48,7 @@ struct LogSpan<'a> {
 #[derive(Debug)]
 pub struct Recovery {
     dirs: Vec<MemberDir>,
-    /// Index of the directory whose log counts.
+    /// Index of the directory with the authoritative log.
     source: usize,
     known: RaftIndex,
     bound: RaftIndex,
@@ -59,7 +59,7 @@ impl Recovery {
     /// Fails if the directories are unrelated or contradictory, or the voters are unknown.
     pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
         check_identities(&dirs)?;
-        // The longest log among those that know the most.
+        // The most up-to-date log among those with the highest commit index.
         let best = dirs.iter().enumerate();
         let best = best.max_by_key(|(_, dir)| (dir.commit(), dir.last()));
         let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
@@ -125,7 +125,7 @@ impl Recovery {
         self.known
     }
 
-    /// The last entry that counts.
+    /// The last entry that is treated as committed.
     #[must_use]
     pub fn bound(&self) -> RaftIndex {
         self.bound
@@ -141,7 +141,7 @@ impl Recovery {
     pub fn undetermined(&self) -> Vec<Undetermined> {
         let is_elected = matches!(self.basis, CommitEvidence::Elected { .. });
         let dirs = self.dirs.iter().enumerate();
-        // The tails of those that were not elected are lost.
+        // The uncommitted entries of the members that lose the election would be overwritten.
         let open = dirs.filter(|(at, _)| !is_elected || *at == self.source);
         open.map(|(_, dir)| Undetermined {
             member: dir.member(),
@@ -164,7 +164,7 @@ impl Recovery {
         Ok(self)
     }
 
-    /// The entries of one member's log that may have been committed.
+    /// Reads the undetermined entries of one member's log.
     pub fn tail(
         &self,
         tail: Undetermined,
@@ -175,13 +175,13 @@ impl Recovery {
         dir.entries(tail.first, tail.last)
     }
 
-    /// The newest database of no later than `until`, with the directory that it is in.
+    /// Returns the newest database whose index is at most `until`, with its directory.
     #[must_use]
     pub fn database(&self, until: RaftIndex) -> Option<(&MemberDir, &MemberDatabase)> {
         let until = until.min(self.bound);
         let held = self.dirs.iter();
         let held = held.filter_map(|dir| Some((dir, dir.database()?)));
-        // 0 is that of a member that has applied nothing.
+        // Index 0 means that the member has applied nothing.
         let usable = held.filter(|(_, database)| {
             let index = database.position.index;
             index > RaftIndex(0) && index <= until
@@ -189,7 +189,7 @@ impl Recovery {
         usable.max_by_key(|(_, database)| database.position.index)
     }
 
-    /// Makes sure that each directory is one of a member that the cluster still has.
+    /// Fails if a directory belongs to a member that was removed from the cluster.
     pub fn check_members(&self) -> Result<(), RecoveryError> {
         let source = self.source();
         let index = self.known;
@@ -198,7 +198,7 @@ impl Recovery {
         let (Some(known), Some(latest)) = (known, latest) else {
             return Ok(());
         };
-        // A captured log holds only committed entries, so its owner does not matter.
+        // A captured log contains only committed entries, so its member does not matter.
         for dir in self.dirs.iter().filter(|dir| !dir.wal().is_captured()) {
             let member = dir.member();
             let mut members = known.members().chain(latest.members());
@@ -210,13 +210,13 @@ impl Recovery {
         Ok(())
     }
 
-    /// The member whose log counts.
+    /// The member with the authoritative log.
     #[must_use]
     pub fn source_member(&self) -> MemberId {
         self.source().member()
     }
 
-    /// The release that applied an entry, if one of the logs was captured and says so.
+    /// The etcd version that applied an entry, if a captured log records it.
     #[must_use]
     pub fn release_of(&self, index: RaftIndex) -> Option<Version> {
         let last = |dir: &&MemberDir| dir.last().1;
@@ -226,8 +226,8 @@ impl Recovery {
         log.wal().release_of(index)
     }
 
-    /// The entries that count after a checkpoint, in order and without a gap. They end with the
-    /// first error.
+    /// Returns the committed entries after a checkpoint, in order and without gaps. The iterator
+    /// ends after the first error.
     pub fn after(
         &self,
         checkpoint: &Checkpoint,
@@ -280,8 +280,8 @@ impl Recovery {
             .take_while_inclusive(Result::is_ok))
     }
 
-    /// Assigns entries to directories. Entries before the start of the chosen log come from any log
-    /// that holds them as committed.
+    /// Assigns index ranges to directories. Entries before the start of the chosen log come from
+    /// any log in which they are committed.
     fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, RecoveryError> {
         let mut spans = Vec::new();
         let mut next = first;
@@ -316,8 +316,8 @@ impl Recovery {
         Ok(spans)
     }
 
-    /// The members at a checkpoint: with URLs from a directory if possible, else only their ids
-    /// from the checkpoint.
+    /// The membership at a checkpoint: with URLs from a directory if possible, otherwise only the
+    /// ids from the checkpoint.
     fn membership_behind(&self, checkpoint: &Checkpoint) -> Result<Membership, RecoveryError> {
         for (at, dir) in self.dirs.iter().enumerate() {
             // Beyond its commit index, only the chosen log is free of overwritten entries.
@@ -350,7 +350,7 @@ fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {
             });
         }
         let others = dirs.get(at..).unwrap_or_default();
-        // One captures several logs, if --capture was changed.
+        // A member has several captured logs if `--capture` was changed.
         let is_second = |other: &&MemberDir| {
             other.member() == dir.member()
                 && !(other.wal().is_captured() && dir.wal().is_captured())
@@ -371,7 +371,7 @@ fn voters(members: &Membership) -> BTreeSet<MemberId> {
     voters.map(|member| member.id).collect()
 }
 
-/// A directory as a candidate: its last entry, and how the voters change after `known`.
+/// Describes a directory for the election: its last entry, and how the voters change after `known`.
 fn candidate(
     dir: &MemberDir,
     known: RaftIndex,

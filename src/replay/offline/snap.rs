@@ -1,4 +1,5 @@
-//! `.snap` files, which hold the membership of a raft snapshot but no keys. Pure.
+//! Decodes etcd's `.snap` files, which contain the membership of a raft snapshot but no v3 keys.
+//! Pure.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/snap/snapshotter.go`, `Read`.
@@ -13,7 +14,8 @@ use crate::etcd::pb::{raftpb, storagepb};
 use crate::etcd::wal::number_pair;
 use crate::learner::{Membership, conf_state_to_raft};
 
-/// `<term>-<index>.snap` of the last entry, each in 16 hexadecimal digits.
+/// The file name `<term>-<index>.snap`: the term and index of the last entry, each as 16
+/// hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapName {
     pub term: Term,
@@ -26,9 +28,9 @@ pub struct SnapFile {
     pub index: RaftIndex,
     pub term: Term,
     pub conf_state: raftpb::ConfState,
-    /// The members, as the v2 store has them.
+    /// The members according to the v2 store.
     pub members: Vec<Member>,
-    /// Members of the past, whose ids never come back.
+    /// Removed members, whose ids are never reused.
     pub removed: Vec<MemberId>,
 }
 
@@ -42,14 +44,14 @@ pub enum SnapError {
     Checksum { stated: u32, computed: u32 },
     #[error("it holds the snapshot of index {0}, term {1}")]
     OtherThanNamed(RaftIndex, Term),
-    /// The tree of members cannot be read.
+    /// The v2 store's tree of members is unreadable.
     #[error("{0}")]
     Tree(String),
 }
 
 impl SnapName {
-    /// Reads a name; None for every other file, such as one that etcd has put aside (`.broken`) or
-    /// a database (`.snap.db`).
+    /// Parses a file name. Returns `None` for any other file, such as a snapshot that etcd has
+    /// renamed (`.broken`) or a database (`.snap.db`).
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (term, index) = number_pair(name.strip_suffix(".snap")?)?;

@@ -1,7 +1,7 @@
-//! The members inside a `.snap` file: a tree of etcd's v2 store in JSON. Pure.
+//! Parses the members out of the JSON dump of etcd's v2 store in a `.snap` file. Pure.
 //!
-//! The tree may hold much more, above all keys of the v2 API. That is skipped without being kept in
-//! memory, at any depth.
+//! The tree may contain much more, above all the keys of the v2 API. Such content is skipped at any
+//! depth, without being kept in memory.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v2store/store.go`, `membership/storev2.go`; from 3.6 on
@@ -23,12 +23,12 @@ pub(super) struct V2Members {
     pub(super) removed: Vec<MemberId>,
 }
 
-/// No cluster has more members, present and removed.
+/// A sanity limit on the number of current members, and on the number of removed members.
 const MEMBERS_MAX: usize = 10_000;
 
 /// Errors never quote the content.
 pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
-    // Positions only: the text of an error could quote a value.
+    // Report only the position: serde's message could quote a value.
     let failed = |error: serde_json::Error| {
         let (line, column) = (error.line(), error.column());
         format!("no tree of members at line {line}, column {column}")
@@ -79,7 +79,7 @@ struct V2Store {
     root: V2Node<RootChildren>,
 }
 
-/// A folder of the tree.
+/// A directory node of the v2 store.
 #[derive(Deserialize)]
 struct V2Node<T> {
     #[serde(rename = "Children", default = "Option::default")]
@@ -126,7 +126,7 @@ struct Attributes {
     client_urls: Option<Vec<String>>,
 }
 
-/// An object with a limited number of fields.
+/// A JSON object with at most `MEMBERS_MAX` fields.
 struct Few<T>(BTreeMap<String, T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Few<T> {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_read_and_everything_else_passed_over() {
+    fn members_are_parsed_and_other_content_is_skipped() {
         let json = tree(
             r#"{"Path":"/0","Children":{"members":{"Children":{
                 "a1":{"Children":{
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_without_sense_is_refused_without_a_word_of_it() {
+    fn a_malformed_tree_is_rejected_without_quoting_its_content() {
         let node = |id: &str, value: &str| {
             tree(&format!(
                 r#"{{"Children":{{"members":{{"Children":{{"{id}":
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_depth_nor_number_is_without_limit() {
+    fn deep_nesting_and_too_many_members_are_rejected() {
         let deep = format!(
             r#"{{"WatcherHub":{}{}}}"#,
             "[".repeat(1 << 20),

@@ -1,7 +1,7 @@
-//! ZooKeeper's client protocol, as far as a reader needs it. Pure.
+//! Encodes and decodes the part of ZooKeeper's client protocol that a read-only client needs. Pure.
 //!
-//! A frame is a length and a record. Numbers are big-endian; a string, a buffer and a list begin
-//! with their length, which is -1 for null.
+//! A frame is a length followed by a record. Numbers are big-endian. Strings, buffers and lists
+//! start with their length, which is -1 for null.
 //!
 //! # Source
 //! ZooKeeper `zookeeper-jute/src/main/resources/zookeeper.jute`, `ZooDefs.OpCode`.
@@ -30,7 +30,7 @@ const PERSISTENT_RECURSIVE: i32 = 1;
 
 pub(super) const HANDSHAKE_BYTES_MAX: usize = 256;
 
-/// Also the response to a request that fails with an exception.
+/// Also returned for a request that fails with an exception on the server.
 pub const MARSHALLING_ERROR: i32 = -5;
 pub const UNIMPLEMENTED: i32 = -6;
 pub const NO_NODE: i32 = -101;
@@ -70,7 +70,8 @@ impl From<bytes::TryGetError> for BadResponse {
     }
 }
 
-/// A request, built field by field. It has no `Debug`: a login holds a password.
+/// A request, built field by field. Does not implement `Debug`, because a login contains a
+/// password.
 #[derive(Clone)]
 #[must_use]
 pub struct Request {
@@ -119,7 +120,7 @@ impl Request {
         Self::multi(MULTI_READ, reads)
     }
 
-    /// `watch` asks for one event at the next change.
+    /// `watch` sets a one-shot watch, which fires at the next change.
     pub fn read(aspect: Aspect, path: &[u8], watch: bool) -> Self {
         Self::new(aspect.op()).bytes(path).flag(watch)
     }
@@ -164,7 +165,8 @@ fn length(bytes: usize) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
-/// The frame that asks for a new session. A server that has not reached `zxid` hangs up.
+/// Encodes the request for a new session. A server that has not reached `zxid` closes the
+/// connection.
 pub(super) fn connect(zxid: i64, timeout: Duration) -> Vec<u8> {
     let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     let (version, session, password, read_only) = (0, 0, [0; 16], false);
@@ -173,7 +175,7 @@ pub(super) fn connect(zxid: i64, timeout: Duration) -> Vec<u8> {
     Request::new(0).bytes(&record.body).body
 }
 
-/// The session timeout that the server grants.
+/// Decodes the connect response, and returns the session timeout that the server grants.
 pub(super) fn connected(mut frame: Bytes) -> Result<Duration, BadResponse> {
     let (version, millis) = (frame.try_get_i32()?, frame.try_get_i32()?);
     match u64::try_from(millis) {
@@ -191,7 +193,7 @@ pub(super) fn frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<By
     if size > bytes_max {
         return Err(match bytes_max > HANDSHAKE_BYTES_MAX {
             true => BadResponse::TooLarge(size),
-            // Another protocol, whose first bytes are no length.
+            // The server speaks another protocol, whose first bytes are not a length.
             false => BadResponse::Malformed,
         });
     }
@@ -215,7 +217,7 @@ impl Aspect {
     }
 }
 
-/// A read to be made, or an event that calls for one.
+/// A pending read, or an event that requires that read.
 pub type Read = (Aspect, Bytes);
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -232,10 +234,10 @@ pub struct Znode {
 #[derive(Clone, PartialEq, Eq)]
 pub enum ReadOutcome {
     Node(Znode),
-    /// Their names, without the parent's path.
+    /// The children's names, without the parent's path.
     Children(Vec<Bytes>),
     Missing,
-    /// The node exists, and its ACL keeps us out.
+    /// The node exists, but its ACL denies reading.
     Denied,
 }
 
@@ -385,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_that_is_cut_anywhere_is_refused() {
+    fn a_truncated_reply_is_rejected() {
         let whole = reply(NO_AUTH);
         let expected = vec![ReadOutcome::Denied, ReadOutcome::Children(vec!["a".into()])];
         assert!(outcomes(&whole) == Ok(expected));

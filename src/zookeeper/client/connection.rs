@@ -1,6 +1,7 @@
-//! One connection to one server, with a session that ends with it. IO.
+//! A connection to one ZooKeeper server. Its session ends with the connection. IO.
 //!
-//! A task owns the socket: it pings and collects events while the caller is busy with etcd.
+//! A background task owns the socket, so that pings are sent and events are collected while the
+//! caller is writing to etcd.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,15 +16,16 @@ use super::codec::{self, BadResponse, HANDSHAKE_BYTES_MAX, Incoming, Read, Reply
 use crate::tls::{ConnectionError, Stream, Target, Tls};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-/// A server that is starting accepts connections and stays silent.
+/// A server that is starting up accepts connections but does not respond.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const PING_EVERY: Duration = Duration::from_secs(2);
-/// A follower that lost its leader hangs up after this time by default (`syncLimit`).
+/// By default, a follower that has lost its leader closes its connections after this time
+/// (`syncLimit`).
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 const EVENT_BYTES_MAX: usize = 64 << 20;
-/// Memory of an event beside its path.
+/// Memory overhead of an event, excluding its path.
 const EVENT_BYTES: usize = 64;
 
 /// Why a connection cannot be used.
@@ -43,7 +45,7 @@ pub enum Disconnect {
     Overflow,
 }
 
-/// The texts of `tls` speak of URLs and of etcd.
+/// Rewords the errors of the `tls` module, whose messages refer to URLs and etcd.
 fn explained(error: &ConnectionError) -> String {
     if let ConnectionError::TlsServer { .. } = error {
         "the port speaks TLS: set --zookeeper-cacert".to_owned()
@@ -66,7 +68,7 @@ struct Events {
 
 type Replies = mpsc::UnboundedSender<Result<Reply, Disconnect>>;
 
-/// Dropping it closes the session. The channels hold one call at most.
+/// Dropping the connection closes the session. The channels contain at most one call.
 pub struct Connection {
     requests: mpsc::UnboundedSender<Vec<u8>>,
     replies: mpsc::UnboundedReceiver<Result<Reply, Disconnect>>,
@@ -75,7 +77,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Opens a new session, unless the server is behind `zxid`.
+    /// Opens a new session. Fails if the server is behind `zxid`.
     pub async fn open(
         server: &Target,
         tls: Option<&Tls>,
@@ -117,7 +119,7 @@ impl Connection {
             self.xid = self.xid.checked_add(1).unwrap_or(1);
             xids.push(request.encode(self.xid, &mut frames));
         }
-        // A task that has failed has left its reason among the replies.
+        // If the task has failed, its error is waiting in `replies`.
         let _failed = self.requests.send(frames);
         let mut replies = Vec::new();
         for xid in xids {
@@ -136,7 +138,8 @@ impl Connection {
         reply.ok_or(Disconnect::Closed)
     }
 
-    /// The events so far. They include those of each change that a reply has shown.
+    /// Drains the collected events. A server sends an event before any reply that reflects the
+    /// change, so these cover every change seen in a reply.
     pub(super) fn take_events(&mut self) -> BTreeSet<Read> {
         self.events.send_replace(Events::default()).reads
     }

@@ -1,8 +1,9 @@
-//! A read-only ZooKeeper client: several servers, TLS, `digest` login, chroot. IO.
+//! A read-only ZooKeeper client with multiple servers, TLS, `digest` login and chroot. This file
+//! manages sessions; `connection` owns the socket, and `codec` is the wire format. IO.
 //!
-//! It is our own because the copy depends on two things that the crates hide: the zxid of each
-//! reply, and the loss of a connection, after which no watch reports the changes that were missed.
-//! Sessions are never resumed, as we own no ephemeral nodes.
+//! Existing crates hide two things that replication depends on: the zxid of each reply, and the
+//! loss of a connection, after which no watch reports the missed changes. Sessions are never
+//! resumed, because this client owns no ephemeral nodes.
 
 pub mod codec;
 mod connection;
@@ -19,20 +20,21 @@ use crate::etcd::secret::Credentials;
 use crate::tls::{Target, Tls};
 use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
-/// Reads in one request. The server holds several copies of a reply while it builds it.
+/// Maximum reads per `multiRead` request. The server keeps several copies of a reply in memory
+/// while building it.
 const MULTI_READ_MAX: usize = 8;
-/// Servers before 3.4.6 never respond to a request that they do not know.
+/// Servers before 3.4.6 never respond to an unknown request type.
 const ADD_WATCH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How to reach an ensemble.
+/// The connection settings for an ensemble.
 #[derive(Clone, Debug)]
 pub struct Ensemble {
     pub servers: Vec<Target>,
-    /// The node that stands for `/`; empty for the root itself.
+    /// The node that is treated as `/`; empty without a chroot.
     pub chroot: Bytes,
     pub tls: Option<Tls>,
     pub login: Option<Credentials>,
-    /// A larger response ends the connection before it is read.
+    /// A larger response closes the connection before it is read.
     pub frame_bytes_max: usize,
 }
 
@@ -46,19 +48,19 @@ pub enum Watches {
     OneShot,
 }
 
-/// A session that watches some trees. Its paths are relative to the chroot.
+/// A session that watches a set of subtrees. Its paths are relative to the chroot.
 pub struct ZooKeeperSession {
     connection: Connection,
     chroot: Bytes,
-    /// With the chroot.
+    /// The server's address, followed by the chroot.
     pub server: String,
     pub watches: Watches,
-    /// The highest zxid in a reply.
+    /// The highest zxid seen in a reply.
     pub zxid: i64,
 }
 
 impl Ensemble {
-    /// Tries each server once, in random order; fails with the reason of each.
+    /// Tries each server once, in random order. The error lists every server's failure.
     pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, String> {
         let mut servers: Vec<&Target> = self.servers.iter().collect();
         fastrand::shuffle(&mut servers);
@@ -105,7 +107,7 @@ impl Ensemble {
             let Some(reply) =
                 reply.filter(|it| ![UNIMPLEMENTED, MARSHALLING_ERROR].contains(&it.code))
             else {
-                // A server may hang up after a request that it does not know.
+                // A server may close the connection after an unknown request type.
                 session.connection = self.log_in(server, zxid).await?;
                 session.watches = Watches::OneShot;
                 break;
@@ -118,14 +120,15 @@ impl Ensemble {
 }
 
 impl ZooKeeperSession {
-    /// Waits until the server has caught up with its leader, and has sent the events up to there.
+    /// Waits until the server has caught up with its leader, and has sent all events up to that
+    /// point.
     pub async fn sync(&mut self) -> Result<(), Disconnect> {
         let reply = self.connection.call(Request::sync()).await?.success()?;
         self.zxid = self.zxid.max(reply.zxid);
         Ok(())
     }
 
-    /// One outcome for each read, in order.
+    /// Returns one outcome for each read, in order.
     pub async fn read(&mut self, reads: &[Read]) -> Result<Vec<ReadOutcome>, Disconnect> {
         if reads.is_empty() {
             return Ok(Vec::new());
@@ -154,7 +157,7 @@ impl ZooKeeperSession {
         Ok(outcomes)
     }
 
-    /// The reads that the events so far call for.
+    /// Drains the collected events, as the reads that they require.
     pub fn take_events(&mut self) -> Vec<Read> {
         let events = self.connection.take_events().into_iter();
         let relative = |(aspect, path)| Some((aspect, path::relative(&self.chroot, &path)?));

@@ -1,4 +1,4 @@
-//! Which log counts, against a model of raft.
+//! Tests of the offline election against a model of raft, and of `.snap` file decoding.
 
 mod model;
 mod safety;

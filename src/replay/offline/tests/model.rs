@@ -1,18 +1,18 @@
-//! Raft without a network: every step that a cluster can take, at once.
+//! A model of raft without a network, which enumerates every step that a cluster can take.
 //!
-//! As in etcd, a change of the voters counts for a member once it knows that the change is
-//! committed, and a leader waits for one before it proposes the next.
+//! As in etcd, a member applies a change of the voters once it knows that the change is committed,
+//! and a leader proposes the next change only after the previous one is committed.
 
 use std::collections::BTreeSet;
 
-/// A set of members as bits.
+/// A set of members as a bit mask.
 pub(super) type Set = u8;
 
 pub(super) fn majority(of: Set, in_: Set) -> bool {
     (of & in_).count_ones() * 2 > in_.count_ones()
 }
 
-/// An entry: its term, and the voters after it if it changes them.
+/// A log entry: its term, and the new voters if it is a conf change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Entry {
     pub(super) term: u8,
@@ -23,10 +23,10 @@ pub(super) struct Entry {
 pub(super) struct ModelNode {
     pub(super) term: u8,
     pub(super) log: Vec<Entry>,
-    /// How many entries it knows to be committed.
+    /// How many entries this node knows to be committed.
     pub(super) commit: usize,
     pub(super) leads: bool,
-    /// Before this many entries are committed it proposes no change.
+    /// The node proposes no conf change until this many entries are committed.
     pending: usize,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Cluster {
     pub(super) committed: Vec<Entry>,
 }
 
-/// How far the model goes.
+/// Limits on the term and the log length, which keep the model finite.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ModelBounds {
     pub(super) term: u8,
@@ -49,13 +49,13 @@ pub(super) struct ModelBounds {
 /// A step that a cluster can take.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ModelStep {
-    /// A member is elected by these.
+    /// A member is elected by this set of voters.
     Elect(usize, Set),
-    /// A leader proposes something, a change of the voters perhaps.
+    /// A leader proposes an entry, optionally a change of the voters.
     Propose(usize, Option<Set>),
-    /// A leader's log comes to a member, so much of it.
+    /// Leader, follower, and the length of the log prefix that is replicated.
     Replicate(usize, usize, usize),
-    /// A leader finds so much of its log with a majority.
+    /// A leader commits a log prefix of this length, which a majority has.
     Commit(usize, usize),
 }
 
@@ -79,7 +79,7 @@ impl Cluster {
         self.voters(&node.log[..node.commit])
     }
 
-    /// Every step that can be taken. `changes`: the voters may change.
+    /// Returns every possible step. `changes` allows changes of the voters.
     pub(super) fn steps(&self, limits: ModelBounds, changes: bool) -> Vec<ModelStep> {
         let mut steps = Vec::new();
         let all = self.nodes.len();
@@ -142,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// The members that hold so much of a leader's log and follow it.
+    /// The members that are in the leader's term and have the first `length` entries of its log.
     fn holders(&self, leader: usize, length: usize) -> Set {
         let node = &self.nodes[leader];
         let holds = |other: &ModelNode| {

@@ -1,4 +1,4 @@
-//! Every entry that a cluster committed is in the log that is chosen, whichever members are lost.
+//! Checks that the chosen log contains every committed entry, whichever members are lost.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -26,7 +26,7 @@ fn candidate(cluster: &Cluster, at: usize, known: usize) -> Candidate {
     }
 }
 
-/// How often the question was put, and answered with a log.
+/// Counts the elections by outcome, so that the tests can assert their coverage.
 #[derive(Debug, Default)]
 struct Tally {
     asked: usize,
@@ -35,7 +35,7 @@ struct Tally {
     cut_short: usize,
 }
 
-/// Takes the members in `present`, of which one knows `known` entries to be committed.
+/// Runs an election among the members in `present`, one of which has the commit index `known`.
 fn check(cluster: &Cluster, present: Set, known: usize, tally: &mut Tally) {
     let there: Vec<usize> = (0..cluster.nodes.len())
         .filter(|at| present & (1 << at) != 0)
@@ -86,9 +86,9 @@ fn check_all(cluster: &Cluster, tally: &mut Tally) {
     }
 }
 
-/// Every state that three voters can come to, with three elections and three entries.
+/// Covers every state that three voters can reach with three elections and three entries.
 #[test]
-fn every_state_of_three_voters() {
+fn no_committed_entry_is_lost_in_any_state_of_three_voters() {
     let limits = ModelBounds { term: 3, log: 3 };
     let first = Cluster::new(3, 0b111);
     let mut seen = HashSet::from([first.clone()]);
@@ -107,9 +107,9 @@ fn every_state_of_three_voters() {
     assert!(seen.len() > 10_000 && tally.beyond_known > 10_000);
 }
 
-/// Random ways of up to five members that come and go.
+/// Random runs in which up to five members are added and removed.
 #[test]
-fn long_ways_with_changing_voters() {
+fn no_committed_entry_is_lost_in_random_runs_with_conf_changes() {
     let limits = ModelBounds { term: 12, log: 14 };
     let mut random = fastrand::Rng::with_seed(1);
     let mut tally = Tally::default();
@@ -144,7 +144,7 @@ fn a_minority_decides_nothing() {
     };
     assert_eq!(of(0b111, &[log(1, 2, 9)]), (None, 5));
     assert_eq!(of(0b11, &[log(1, 2, 9)]), (None, 5));
-    // A learner's log does not count, and does not win.
+    // A learner neither counts towards the majority nor wins.
     assert_eq!(of(0b111, &[log(1, 2, 9), log(7, 2, 9)]), (None, 5));
     let logs = [log(1, 2, 9), log(2, 3, 6), log(7, 4, 20)];
     assert_eq!(of(0b111, &logs), (Some(1), 6));

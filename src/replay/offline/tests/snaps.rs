@@ -1,4 +1,4 @@
-//! `.snap` files that are put together.
+//! Tests the decoding of synthetic `.snap` files.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -41,7 +41,7 @@ fn decode(bytes: Vec<u8>) -> Result<SnapFile, SnapError> {
 }
 
 #[test]
-fn names_hold_term_and_index() {
+fn file_names_encode_term_and_index() {
     let text = "0000000000000002-00000000000001f4.snap";
     assert_eq!(SnapName::parse(text), Some(NAME));
     assert_eq!(NAME.to_string(), text);
@@ -56,11 +56,11 @@ fn names_hold_term_and_index() {
 }
 
 #[test]
-fn a_file_says_who_the_members_are() {
+fn membership_is_read_from_a_snap_file() {
     let snap = decode(file(&snapshot())).unwrap();
     assert_eq!((snap.term, snap.index), (Term(2), RaftIndex(500)));
     assert_eq!(snap.removed, [MemberId(3)]);
-    // The tree has no word of the learner, and raft has.
+    // The learner is in raft's conf state, but not in the v2 store.
     let membership = snap.membership();
     let members: Vec<_> = membership.members().collect();
     assert_eq!(members.len(), 2);
@@ -71,7 +71,7 @@ fn a_file_says_who_the_members_are() {
 }
 
 #[test]
-fn what_is_no_snapshot_is_refused() {
+fn invalid_snap_files_are_rejected() {
     let good = file(&snapshot());
     let mut flipped = good.clone();
     flipped[40] ^= 1;
