@@ -1,4 +1,5 @@
-//! The tests on real etcd; `tests/README.md` says where the next one goes.
+//! The test binary for everything that runs against real etcd. `tests/README.md` explains which
+//! suite a new test belongs in.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,7 +13,7 @@
 mod harness;
 mod real;
 
-/// The fakes and helpers of the fast tests that are used here, too. These files hold no tests.
+/// Fakes and helpers that are shared with the fast tests. These files contain no tests.
 #[allow(dead_code, reason = "the fast tests use the rest")]
 mod fast {
     pub(crate) mod auth_model;

@@ -1,4 +1,5 @@
-//! What a standby must do with users and roles, asked of real etcd and of the fake alike.
+//! Contract tests of a standby's auth API (users, roles, logins). The same cases run against real
+//! etcd and against `FakeAuth`, so that the fast tests can rely on the fake.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,18 +18,18 @@ use crate::fast::auth_model::{OURS, Word};
 use crate::fast::fake_auth::FakeAuth;
 use crate::harness::{Cluster, Login, SYNCER, Version, eventually, on, standby};
 
-/// What our own user says, and what `HASH` is the hash of.
+/// The password of etcd-syncer's own user.
 const OUR_WORD: &str = "the word of our own";
 const WORD: &str = "swordfish";
-/// bcrypt of [`WORD`] with cost 4.
+/// The bcrypt hash of [`WORD`], with cost 4.
 const HASH: &str = "$2a$04$NuZtxFT5hff261P.dFSbEeMIsnFthFEg8GgOGLZsp1.srD2rnEwB2";
 
-/// A standby under test, and whether it lets somebody in.
+/// A standby under test, with a way to try a login.
 trait Bench {
     type Standby: Auth;
 
     fn standby(&self) -> Self::Standby;
-    /// None if it does not check requests.
+    /// Whether the login succeeds, or `None` if auth is disabled.
     async fn lets_in(&self, name: &str, word: &str) -> Result<Option<bool>>;
 }
 
@@ -157,7 +158,7 @@ async fn change<S: Auth>(standby: &mut S, call: &AuthCall) -> Result<(), Failure
     answers.into_iter().next().expect("an answer")
 }
 
-/// Does each, which must be taken, and once more, which must change nothing.
+/// Makes each call twice: the first must succeed, and the second must succeed and change nothing.
 async fn all_done<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
     for call in calls {
         change(standby, call)
@@ -172,7 +173,8 @@ async fn all_done<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
     Ok(())
 }
 
-/// Each presumes something that is not so.
+/// Asserts that each call fails with `NotApplied`, as its precondition is false, and changes
+/// nothing.
 async fn all_refused<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
     let before = read_store(standby).await?;
     for call in calls {
@@ -263,7 +265,7 @@ async fn keeps_users_and_roles(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-/// The plan knows the outcome of each call beforehand.
+/// The planner's model, `Store::apply`, must predict the result of each call.
 async fn replaces_permissions_as_is_known(bench: &impl Bench) -> Result<()> {
     let mut standby = bench.standby();
     clear(&mut standby).await?;
@@ -344,7 +346,8 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
         let answer = bench.lets_in(name, word).await?;
         ensure!(answer == Some(expected), "{name} with {word:?}: {answer:?}");
     }
-    // Ours goes on, also where another process had no token yet.
+    // etcd-syncer's login works for an instance that has no token yet. While auth is enabled, etcd
+    // refuses to remove the user or the role `root`.
     let protected = [delete("root"), revoke("root", "root"), delete_role("root")];
     all_refused(&mut bench.standby(), &protected).await?;
     all_done(&mut standby, &[set("root", NewPassword::Random)]).await?;
@@ -358,7 +361,7 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     );
     all_done(&mut standby, &[AuthCall::Disable]).await?;
     ensure!(!standby.is_auth_enabled().await?, "disabled");
-    // The token of before does no harm.
+    // The token from before auth was disabled must not make later calls fail.
     all_done(&mut standby, &[delete("root"), AuthCall::Disable]).await?;
     let without = add("root", FirstPassword::Nothing);
     for call in [without, grant("root", "root"), AuthCall::Enable] {
@@ -371,7 +374,7 @@ async fn checks_requests_and_lets_us_in(bench: &impl Bench) -> Result<()> {
     all_done(&mut standby, &[AuthCall::Disable]).await
 }
 
-/// Several at a time, and each answer at its place.
+/// Calls that are sent concurrently must get their responses in the order of the calls.
 async fn does_several_at_once(bench: &impl Bench) -> Result<()> {
     let mut standby = bench.standby();
     clear(&mut standby).await?;
@@ -411,12 +414,12 @@ async fn everything(bench: &impl Bench) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_fake() -> Result<()> {
+async fn fake_auth_passes_the_auth_suite() -> Result<()> {
     everything(&FakeAuth::new(true)).await?;
     everything(&FakeAuth::new(false)).await
 }
 
-/// Tokens that are refused, or missing, cost one more attempt and no failure.
+/// A missing or rejected token must cause a login and a retry, not a failure.
 async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     for call in [
@@ -431,11 +434,11 @@ async fn logs_in_when_asked_to(cluster: &Cluster) -> Result<()> {
     idle.about().await?;
     change(&mut standby, &AuthCall::Enable).await?;
     idle.about().await.context("without a token")?;
-    // Every token is gone after that.
+    // Disabling auth invalidates every token.
     change(&mut standby, &AuthCall::Disable).await?;
     change(&mut standby, &AuthCall::Enable).await?;
     idle.about().await.context("with an old token")?;
-    // So it is when the password is set again.
+    // Setting a password, even the same one, invalidates the user's tokens.
     change(&mut standby, &set(OURS, NewPassword::Ours)).await?;
     standby
         .about()
@@ -478,7 +481,8 @@ async fn start(version: Version, args: &[&str]) -> Result<Cluster> {
     builder.extra_args(args.iter().copied()).start().await
 }
 
-/// A young cluster has no version for some seconds.
+/// Waits until `takes_hashes` is as expected. A new cluster has no cluster version for a few
+/// seconds.
 async fn wait_takes_hashes(cluster: &Cluster, expected: bool) -> Result<()> {
     let mut standby = logged_in(cluster, ours());
     eventually("hashes", Duration::from_secs(20), async || {
@@ -497,14 +501,15 @@ async fn real(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn etcd_does_it_all() -> Result<()> {
+async fn real_etcd_passes_the_auth_suite() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], real).await
 }
 
-/// A certificate stands for one auth revision, too: what was asked before a change and is applied after
-/// it is refused, and no login helps.
+/// A request that is authenticated by a certificate also carries an auth revision. If users or
+/// roles change before it is applied, etcd rejects it (`ErrAuthOldRevision`), and logging in does
+/// not help.
 #[tokio::test]
-async fn a_user_of_a_certificate_is_let_in_while_users_change() -> Result<()> {
+async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).no_fsync();
     let cluster = cluster.secured(Login::Certificates).start().await?;
     let files = cluster.security().context("secured")?.issue(SYNCER)?;
@@ -542,9 +547,10 @@ async fn a_user_of_a_certificate_is_let_in_while_users_change() -> Result<()> {
     }
 }
 
-/// A token is as old as it is, however often it is used, and holds for one auth revision.
+/// A JWT expires at a fixed time, however often it is used, and is valid for one auth revision
+/// only.
 #[tokio::test]
-async fn etcd_3_6_with_jwt() -> Result<()> {
+async fn login_is_repeated_when_a_jwt_expires_or_is_outdated() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let key = folder.path().join("key");
     std::fs::write(&key, "a key of thirty-two bytes or more")?;
@@ -559,7 +565,7 @@ async fn etcd_3_6_with_jwt() -> Result<()> {
 }
 
 #[tokio::test]
-async fn etcd_3_7_with_short_tokens() -> Result<()> {
+async fn login_is_repeated_when_a_simple_token_expires() -> Result<()> {
     outlives_its_token(&start(Version::V3_7, &["--auth-token-ttl=1"]).await?).await
 }
 
@@ -582,9 +588,9 @@ async fn outlives_its_token(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A member of 3.4 makes an empty password of a hash that another member took.
+/// A 3.4 member stores an empty password when it applies a hash that a newer member has accepted.
 #[tokio::test]
-async fn a_standby_half_upgraded_from_3_4_takes_no_hashes() -> Result<()> {
+async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result<()> {
     let builder = Cluster::builder(Version::V3_4).members(2).no_fsync();
     let mut cluster = builder.start().await?;
     wait_takes_hashes(&cluster, false).await?;

@@ -1,5 +1,5 @@
-//! The quick start, followed word for word on a machine of its own: its commands do what it says, and
-//! print what it shows.
+//! Runs the quick start verbatim in its own network namespace, and compares the output of its
+//! commands with the output that the page shows.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::harness::Version;
 const QUICK_START: &str = include_str!("../../deploy/guide/quick-start.md");
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// What the reader has: a network with both addresses, the programs, and the registry's etcd.
+/// Sets up what the quick start assumes: a network with both addresses, and the registry's etcd.
 const BEFORE: &str = "\
 set -e
 ip link set lo up
@@ -26,7 +26,7 @@ etcd --name registry --data-dir registry \\
 until etcdctl --endpoints http://10.0.0.1:2379 put services/db/1 10.0.2.4:5432; do sleep 0.1; done
 ";
 
-/// Commands, and what the page shows that they print.
+/// A block of commands, and the output that the page shows for it.
 struct Step {
     commands: String,
     shown: Option<String>,
@@ -52,7 +52,7 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// Numbers and ids are others each time.
+/// Replaces numbers and ids, which differ between runs, with `#`.
 fn without_numbers(text: &str) -> String {
     let words = text.split_whitespace().map(|word| {
         let is_number = |c: char| c.is_ascii_hexdigit() || ".,".contains(c);
@@ -77,7 +77,7 @@ async fn follow(steps: &[Step], folder: &Path) -> Result<()> {
         .map(Path::to_path_buf)
         .chain(std::env::split_paths(&path));
     let log = std::fs::File::create(folder.join("errors.log"))?;
-    // All that the commands leave running ends with the first process of its own world.
+    // In a new PID namespace, all background processes are killed when the script exits.
     let mut command = tokio::process::Command::new("unshare");
     command
         .args([

@@ -1,4 +1,5 @@
-//! The client logs in whenever etcd's own would, and a password outranks a certificate.
+//! Tests that etcd-syncer's client logs in again whenever etcd's own client would, and that a
+//! password takes precedence over a certificate.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(45);
 
-/// A simple token ends in a raft index, and etcd holds a request until its log reaches that index.
+/// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_from_before_a_restore_is_replaced() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();

@@ -1,4 +1,7 @@
-//! Parts of the program, and the whole of it, against real etcd.
+//! Tests against real etcd. `e2e` runs the etcd-syncer binary between clusters, and `commands` and
+//! `guide` run the documented commands. `histories` compares the evaluation of entries with etcd's,
+//! `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The two
+//! suites check that the fakes behave like etcd.
 
 mod auth_suite;
 mod commands;

@@ -1,4 +1,5 @@
-//! The alerts: Prometheus' own tool reads them, and they fire when they should, and only then.
+//! Tests the files in `deploy/monitoring`: `promtool` must accept the alerts and pass their tests,
+//! and each alert needs a test, a runbook and documented metrics.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
 
-/// `promtool`, where `tests/setup.sh` gets it from Debian's packages, or on the path.
+/// Locates `promtool`, either on `PATH` or where `tests/setup.sh` unpacks it from Debian's package.
 fn promtool() -> Result<PathBuf> {
     let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/monitoring/install.sh");
     let found = Command::new(install).output().context("run install.sh")?;
@@ -34,7 +35,7 @@ fn alerts_fire_when_they_should() -> Result<()> {
     Ok(())
 }
 
-/// The values of a key in a file of rules.
+/// Returns every value of `key` in a YAML file of rules.
 fn values<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
     let lines = rules
         .lines()
@@ -44,7 +45,7 @@ fn values<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn the_operator_gets_the_same_alerts() -> Result<()> {
+fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(Path::new(FOLDER).join(name));
     let alerts = read("alerts.yaml")?;
     let theirs = read("../kubernetes/components/monitoring/prometheus-rule.yaml")?;
@@ -62,7 +63,7 @@ fn the_operator_gets_the_same_alerts() -> Result<()> {
 }
 
 #[test]
-fn each_alert_has_a_test_and_a_runbook_and_knows_its_metrics() -> Result<()> {
+fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
     let read = |name: &str| std::fs::read_to_string(Path::new(FOLDER).join(name));
     let (alerts, tests) = (read("alerts.yaml")?, read("alerts_test.yaml")?);
     for alert in values(&alerts, "alert") {

@@ -1,4 +1,4 @@
-//! The contents of the tarball and of the Debian package.
+//! Tests the contents of the tarball and of the Debian package.
 
 use std::fs;
 use std::path::Path;
@@ -16,9 +16,10 @@ fn run(folder: &Path, script: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Packs as for another architecture, with a small file: a debug binary takes long to compress.
+/// Packages a small placeholder file as if for another architecture, because a debug binary is slow
+/// to compress.
 #[test]
-fn packages_hold_all_that_an_installation_needs() -> Result<()> {
+fn packages_contain_all_files_of_an_installation() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     fs::write(folder.join("binary"), "for arm64")?;

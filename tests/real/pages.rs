@@ -1,4 +1,4 @@
-//! Ranges that are read in pages, from a real standby.
+//! Tests paginated range reads against real etcd.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use etcd_syncer::replica::standby::Pages;
 
 use crate::harness::{Cluster, Version, standby};
 
-/// Puts this many values of these bytes behind each other, and returns how many there are then.
+/// Puts `count` keys numbered from `from`, with values of `bytes` bytes. Returns the next number.
 async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Result<usize> {
     let at_once = (1 << 20) / (bytes + 100);
     let numbers: Vec<usize> = (from..from + count).collect();
@@ -24,7 +24,7 @@ async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Resul
     Ok(from + count)
 }
 
-/// Reads all of it, and counts; no page may fail, as whoever reads begins anew then.
+/// Reads and counts all keys. No page may fail, because a caller would then restart the whole read.
 async fn read_all(cluster: &Cluster) -> Result<usize> {
     let mut standby = standby(cluster.client_endpoints(), AuthSession::new(None));
     let mut pages = Pages::new(KeyRange::prefix(&Bytes::from_static(b"p/")));
@@ -62,7 +62,7 @@ async fn a_value_beyond_the_default_limits_is_read() -> Result<()> {
     Ok(())
 }
 
-/// The `count` of a response is the number of keys that etcd visited for it.
+/// The `count` of a range response is the number of keys that etcd visited for it.
 #[tokio::test]
 async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
     const KEYS: usize = 20_000;
@@ -92,10 +92,11 @@ async fn etcd_visits_each_key_a_few_times_only() -> Result<()> {
     }
     let expected = (0..KEYS).map(|number| format!("p/{number:08}").into_bytes());
     ensure!(keys.into_iter().eq(expected));
-    // With the end of the whole range in each request it would be 200 times.
+    // If each request extended to the end of the whole range, each key would be visited about 200
+    // times.
     ensure!(visited <= 20 * KEYS, "{visited} keys visited");
     ensure!(requests <= KEYS / LIMIT * 5 / 4, "{requests} requests");
-    // The standby's reader crosses empty pages, too.
+    // `Pages` must also continue past empty pages.
     ensure!(read_all(&cluster).await? == KEYS);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The peer port validates nothing, so ordered writes must never propose a request that the client
-//! API would refuse. Random chains, many of them invalid, go to two standbys with low limits: one
-//! through its client API alone, the other with ordered writes. Both must end alike.
+//! API would reject. Random chains, many of them invalid, go to two standbys with low limits: one
+//! through the client API only, the other with ordered writes. The results must be equal.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn distinct_puts(count: usize) -> Vec<Nested<Write>> {
         .collect()
 }
 
-/// Few keys, so that puts and deletes often overlap.
+/// Uses few keys, so that puts and deletes often overlap.
 fn operation(rng: &mut Rng, depth: usize) -> Nested<Write> {
     let delete = |range| Nested::Op(Write::Delete(range));
     match rng.u8(..20) {
@@ -56,7 +56,7 @@ fn operations(rng: &mut Rng, depth: usize) -> Vec<Nested<Write>> {
     (0..rng.usize(..4)).map(|_| operation(rng, depth)).collect()
 }
 
-/// Some are just below or above a limit.
+/// Some of the transactions are just below or just above a limit.
 fn writes(rng: &mut Rng) -> Vec<Nested<Write>> {
     match rng.u8(..24) {
         0 => vec![put("large", REQUEST_BYTES_MAX - rng.usize(..300))],
@@ -66,7 +66,7 @@ fn writes(rng: &mut Rng) -> Vec<Nested<Write>> {
     }
 }
 
-/// Starts with valid requests that are close to both limits, so that the rest may be proposed.
+/// Starts with valid requests close to both limits, so that the later requests may be proposed.
 fn chain(seed: u64) -> Vec<Link> {
     let rng = &mut Rng::with_seed(seed);
     let first = [
@@ -81,7 +81,7 @@ fn chain(seed: u64) -> Vec<Link> {
     all.enumerate().map(link).collect()
 }
 
-/// Why the chain ended, and the keys with their values and versions then.
+/// Writes the chain. Returns why it stopped, and the standby's contents afterwards.
 async fn outcome(bench: &Real, mut chain: Vec<Link>) -> Result<(String, Contents)> {
     let (standby, guard) = claimed(bench).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());

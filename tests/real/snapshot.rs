@@ -1,4 +1,5 @@
-//! Databases that members of each release wrote, against what these members answered.
+//! Tests reading databases and saved snapshots of each etcd version, against the responses of the
+//! member that wrote them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,10 +22,10 @@ use crate::fast::snapshot::compare::{assert_equal, elements};
 use crate::fast::snapshot::judge::Judge;
 use crate::harness::{Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases};
 
-/// Type, key and range end of a permission.
+/// The type, key and range end of a permission.
 type Granted = (i32, Vec<u8>, Vec<u8>);
 
-/// What a member answered.
+/// A member's state, as reported by its client API.
 #[derive(Debug)]
 struct Answers {
     keys: Keys,
@@ -45,7 +46,8 @@ struct Answers {
 
 const ROOT: &str = "--user=root:secret";
 
-/// Everything that a database can hold.
+/// Writes every kind of data that a database can contain. Returns the revision that deletes a key
+/// and puts it again.
 async fn fill(cluster: &Cluster) -> Result<i64> {
     let mut client = cluster.client().await?;
     let work = Workload::new(17).keys(80).operations(500);
@@ -69,7 +71,7 @@ async fn fill(cluster: &Cluster) -> Result<i64> {
     let more = Workload::new(18).keys(80).operations(120).prefix("more/");
     more.run(cluster).await?;
 
-    // Deletes a key and puts it again in one revision.
+    // Delete a key and put it again in one revision.
     client.put("zz/m", "1", None).await?;
     let everything = DeleteOptions::new().with_from_key();
     let reput = Txn::new().and_then([
@@ -203,7 +205,7 @@ fn assert_as_answered(contents: &Contents, file: &DbFile, answers: &Answers) -> 
         .collect();
     assert_eq!(leases, granted);
     assert_eq!(contents.orphans, 0);
-    // 3.4 stores it with writes of keys, users and roles only.
+    // etcd 3.4 stores its consistent index only with writes of keys, users and roles.
     let index = contents.raft.index.0;
     match contents.raft.term {
         Some(_) => assert!(index > answers.applied, "{index} {answers:?}"),
@@ -262,7 +264,8 @@ fn assert_auth(contents: &Contents, answers: &Answers) {
     assert_eq!(roles.collect::<BTreeMap<_, Vec<_>>>(), answers.roles);
 }
 
-/// Asserts that what the release stores of itself is found.
+/// Asserts that the version-specific metadata is read: cluster and storage version, term, and
+/// voters.
 fn assert_release(contents: &Contents, answers: &Answers, version: Version) {
     let release = format!("{}.0", version.minor());
     let cluster = &contents.cluster;
@@ -324,7 +327,7 @@ async fn check(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).no_fsync().start().await?;
     let reput = fill(&cluster).await?;
     let mut client = cluster.client().await?;
-    // An answer comes right before the applied index has it.
+    // Use the raft index: etcd responds to a write just before its applied index advances.
     let written = client.status().await?.raft_index();
     let mut member = AlarmOptions::new();
     member.with_member(cluster.member_id(0)?);
@@ -381,7 +384,7 @@ async fn check(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// Saved snapshots that were cut or changed.
+/// Asserts that truncated and modified copies of a saved snapshot are detected.
 fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     let length = contents.database.database_bytes();
     assert_eq!(saved.len() as u64, length + 32);
@@ -404,7 +407,7 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     Ok(())
 }
 
-/// A deletion that is the last revision, compacted away.
+/// Checks a database whose last revision is a deletion that has been compacted.
 async fn check_compacted_tail(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).no_fsync().start().await?;
     let mut client = cluster.client().await?;
@@ -423,7 +426,7 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
     );
     let keys: Vec<_> = contents.keys.iter().map(|key| key.key).collect();
     assert_eq!(keys, [b"kept"]);
-    // 3.4.23 deletes the tombstone at the compact revision too.
+    // etcd 3.4.23 also deletes the tombstone at the compact revision.
     assert_eq!(
         contents.records,
         if version == Version::V3_4 { 1 } else { 2 }
@@ -431,7 +434,7 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// A snapshot restored with a higher revision, before its member has started.
+/// Checks a database restored with `--bump-revision`, before its member has started.
 async fn check_bumped(version: Version) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let cluster = Cluster::builder(version).no_fsync().start().await?;
@@ -456,7 +459,7 @@ async fn check_bumped(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// The database of a restored snapshot.
+/// Restores `saved` with a bumped revision, and returns the path of the new database.
 fn restore(cluster: &Cluster, saved: &Path, folder: &Path) -> Result<PathBuf> {
     let etcdutl = cluster.binaries()?.etcdutl.as_ref().context("etcdutl")?;
     let output = Command::new(etcdutl)
@@ -481,7 +484,7 @@ fn restore(cluster: &Cluster, saved: &Path, folder: &Path) -> Result<PathBuf> {
 async fn check_all(version: Version) -> Result<()> {
     check(version).await?;
     check_compacted_tail(version).await?;
-    // etcdctl of 3.4 bumps no revisions.
+    // etcdctl 3.4 has no `--bump-revision`.
     if version > Version::V3_4 {
         check_bumped(version).await?;
     }
@@ -489,6 +492,6 @@ async fn check_all(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_database_is_read() -> Result<()> {
+async fn database_contents_match_the_responses_of_its_member() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], check_all).await
 }

@@ -1,4 +1,5 @@
-//! What a standby must do, asked of real etcd and of the fake alike.
+//! Contract tests of the `Standby` trait. The same cases run against real etcd and against
+//! `FakeStandby`, so that the fast tests can rely on the fake.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +21,10 @@ use etcd_syncer::replica::{StreamWriter, WriteError, Written};
 use crate::fast::fake_standby::{CLUSTER, FakeStandby};
 use crate::harness::{Cluster, Version, read_keys, standby};
 
-/// Value, mod revision and version of each key.
+/// The value, mod revision and version of each key.
 pub(crate) type Contents = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64)>;
 
-/// A standby under test, and a second way into it.
+/// A standby under test, with direct access that bypasses the `Standby` trait.
 pub(crate) trait Bench {
     type Standby: Standby;
 
@@ -43,7 +44,7 @@ pub(crate) struct Real {
     cluster: Cluster,
     id: ClusterId,
     client: Client,
-    /// Set for ordered writes.
+    /// Set if the standby uses ordered writes.
     pub(crate) peer_port: Option<PeerPort>,
 }
 
@@ -197,7 +198,7 @@ fn delete(range: KeyRange) -> Nested<Write> {
     Nested::Op(Write::Delete(range))
 }
 
-/// An empty standby, claimed.
+/// Empties the standby and writes a first checkpoint. Returns the guard for the next transaction.
 pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> {
     bench.clear().await?;
     let mut standby = bench.standby();
@@ -206,7 +207,7 @@ pub(crate) async fn claimed<B: Bench>(bench: &B) -> Result<(B::Standby, Guard)> 
     Ok((standby, guard))
 }
 
-/// The guard of the next transaction.
+/// Requires that the transaction was applied, and returns the guard for the next one.
 pub(crate) fn applied(answer: Result<TxnAnswer, Failure>) -> Result<Guard> {
     match answer? {
         TxnAnswer::Applied(revision) => Ok(Guard::WrittenAt(revision)),
@@ -214,7 +215,7 @@ pub(crate) fn applied(answer: Result<TxnAnswer, Failure>) -> Result<Guard> {
     }
 }
 
-/// What `transaction` is answered with, when that must leave everything as it was.
+/// Sends `transaction`, asserts that it changes nothing, and returns the response.
 pub(crate) async fn refused<B: Bench>(
     bench: &B,
     standby: &mut B::Standby,
@@ -272,21 +273,22 @@ async fn guards_each_transaction(bench: &impl Bench) -> Result<()> {
     let (mut standby, first) = claimed(bench).await?;
     let second = transaction(first, "2", vec![put("a", "2")]);
     let guard = applied(standby.write(&second).await)?;
-    // The same once more, with the revision that is passed; and from the beginning.
+    // The guard rejects a repeat of the transaction, whose revision is now stale, and a second
+    // claim.
     fails_guard(bench, &mut standby, &second).await?;
     let claim = transaction(Guard::NothingThere, "claim", vec![put("a", "0")]);
     fails_guard(bench, &mut standby, &claim).await?;
-    // What others write beside the checkpoint is none of the guard's business.
+    // The guard ignores other clients' writes to keys other than the checkpoint.
     bench.put(b"a", b"foreign").await?;
     let third = transaction(guard, "3", vec![put("a", "3")]);
     let guard = applied(standby.write(&third).await)?;
-    // The same bytes by somebody else are not ours.
+    // The guard fails if another client rewrites the checkpoint, even with the same bytes.
     bench.put(&checkpoint_key(), b"3").await?;
     let fourth = transaction(guard, "4", vec![put("a", "4")]);
     fails_guard(bench, &mut standby, &fourth).await?;
     bench.clear().await?;
     fails_guard(bench, &mut standby, &fourth).await?;
-    // Whoever expects no record minds no other key.
+    // `NoRecord` requires only that the checkpoint is absent; other keys may exist.
     bench.put(b"a", b"foreign").await?;
     let rejoin = transaction(Guard::NoRecord, "5", vec![put("a", "5")]);
     applied(standby.write(&rejoin).await)?;
@@ -337,7 +339,8 @@ async fn takes_nested_writes_whole(bench: &impl Bench) -> Result<()> {
     let in_one = |(_, revision, _): &(_, i64, _)| Guard::WrittenAt(*revision) == guard;
     ensure!(contents.values().all(in_one), "several revisions");
 
-    // One list as long as it may be with the checkpoint in it, and one longer.
+    // Try a list that reaches the limit together with the checkpoint, and lists that exceed it by
+    // one.
     let flat = |count| many(count).into_iter().map(Nested::Op).collect();
     let full = transaction(guard, "2", flat(limit - 1));
     let guard = applied(standby.write(&full).await)?;
@@ -394,7 +397,7 @@ async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
         let left: Vec<&[u8]> = left.iter().map(|key| key.as_bytes()).collect();
         ensure!(found == left, "{range:?} leaves {found:?}");
     }
-    // What is put in a transaction cannot be deleted in it, the checkpoint included.
+    // etcd rejects a transaction that puts and deletes the same key, including the checkpoint.
     for range in [between("a", "c"), reserved::range()] {
         let both = transaction(guard, "2", vec![put("b", "2"), delete(range)]);
         let answer = refused(bench, &mut standby, &both).await?;
@@ -406,7 +409,8 @@ async fn deletes_ranges(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-/// Whatever the primary deletes or puts there, as a batch it leaves the reserved keys alone.
+/// A planned batch never modifies the reserved keys, whatever the primary puts or deletes in that
+/// range.
 async fn leaves_reserved_keys_alone(bench: &impl Bench) -> Result<()> {
     let (mut standby, mut guard) = claimed(bench).await?;
     let other = b"-etcd-syncer-meta-/other/checkpoint";
@@ -467,7 +471,7 @@ async fn shows_foreign_keys(bench: &impl Bench) -> Result<()> {
     Ok(())
 }
 
-/// What is not in scope does not stand in the way of the first transaction.
+/// Keys that are out of scope do not block the first transaction.
 async fn looks_at_its_scope_only(bench: &impl Bench) -> Result<()> {
     bench.clear().await?;
     let texts = |texts: &[&str]| {
@@ -493,7 +497,7 @@ async fn looks_at_its_scope_only(bench: &impl Bench) -> Result<()> {
         bench.delete(key.as_bytes()).await?;
     }
     applied(standby.write(&claim).await)?;
-    // A fake has one scope at a time.
+    // The fake has one scope at a time, so reset it.
     bench.standby();
     Ok(())
 }
@@ -513,7 +517,8 @@ async fn refuses_what_is_too_large(bench: &impl Bench) -> Result<()> {
 }
 
 async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
-    // One key is put and deleted in turn, which a single transaction may not do.
+    // The chain alternately puts and deletes one key, which etcd rejects within a single
+    // transaction.
     let chain = |guard, links: usize| {
         let link = |number: usize| Link {
             checkpoint: number.to_string().into(),
@@ -531,7 +536,7 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
         let (standby, guard) = claimed(bench).await?;
         let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
         let before = writer.standby().about().await?.revision;
-        // An earlier attempt is applied late, and in part.
+        // An earlier attempt is applied late, and only in part.
         let mut earlier =
             StreamWriter::new(bench.standby(), checkpoint_key(), guard, Default::default());
         write_chain(&mut earlier, chain(guard, 2)).await?;
@@ -553,7 +558,7 @@ async fn applies_a_chain_once_and_in_order(bench: &impl Bench) -> Result<()> {
         let is_unapplied = matches!(again, TxnAnswer::GuardFailed | TxnAnswer::Unconfirmed);
         ensure!(is_unapplied, "{again:?}");
     }
-    // The chain ends before a transaction that the standby refuses.
+    // The chain stops before a transaction that the standby rejects.
     let (standby, guard) = claimed(bench).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
     let mut too_long = chain(guard, 9);
@@ -610,7 +615,7 @@ async fn suite(bench: &impl Bench) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_fake_is_a_standby() -> Result<()> {
+async fn fake_standby_passes_the_standby_suite() -> Result<()> {
     suite(&FakeStandby::new()).await?;
     for limit in [64, 1000] {
         let bench = FakeStandby::new().txn_ops(limit);
@@ -645,7 +650,7 @@ real!(etcd_3_6_is_a_standby, V3_6);
 real!(etcd_3_7_is_a_standby, V3_7);
 
 #[tokio::test]
-async fn the_longest_operation_list_is_found() -> Result<()> {
+async fn max_txn_ops_is_detected_without_a_write() -> Result<()> {
     for limit in [128, 64, 1000, 129, 10] {
         let flag = format!("--max-txn-ops={limit}");
         let bench = Real::start(Version::V3_7, &[&flag]).await?;

@@ -1,4 +1,5 @@
-//! Finds the commands in messages of the program and in its documentation.
+//! Extracts the command lines from etcd-syncer's messages and documentation, so that the other
+//! modules of this directory can run them.
 
 use std::fmt;
 use std::fs;
@@ -10,18 +11,18 @@ use etcd_syncer::text::{Command, Side};
 use super::shape::{self, Shape};
 use crate::fast::sources::sources;
 
-/// A command in a message or on a page, joined to one line.
+/// A command that appears in a message or in the documentation, joined into one line.
 #[derive(Debug)]
 pub(super) struct Named {
     pub(super) text: String,
     pub(super) shape: Shape,
-    /// Set for a command that the program builds, and completes with connection options.
+    /// Set if etcd-syncer builds the command at run time and adds connection options to it.
     pub(super) built: Option<Command>,
-    /// The file.
+    /// The file in which the command appears.
     pub(super) place: String,
 }
 
-/// All of them.
+/// Collects the commands from the string literals in `src` and from the documentation.
 pub(super) fn commands() -> Result<Vec<Named>> {
     let mut named = Vec::new();
     for source in sources("src") {
@@ -45,7 +46,7 @@ pub(super) fn commands() -> Result<Vec<Named>> {
 }
 
 impl Named {
-    /// None for a text that is no command.
+    /// Returns `None` if the text is not a command.
     fn new(text: String, place: &str) -> Option<Self> {
         Some(Self {
             shape: Shape::of(&text)?,
@@ -62,7 +63,7 @@ impl fmt::Display for Named {
     }
 }
 
-/// The commands that code builds, with the options that it adds by name.
+/// Reconstructs the commands that the code builds with `Command`, including their `.option` calls.
 fn built(literals: &[(&str, String)]) -> Vec<Command> {
     let mut commands = Vec::new();
     for (before, text) in literals {
@@ -73,7 +74,7 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
         } else if before.ends_with("Command::etcdutl(") {
             commands.push(Command::etcdutl(words));
         } else if call.ends_with("etcdctl") {
-            // The tests have one cluster for both sides.
+            // The side does not matter: the tests use one cluster for both.
             commands.push(Command::etcdctl(Side::Standby, words));
         } else if before.ends_with("\"etcdctl\",") {
             commands.push(Command::add_learner());
@@ -86,7 +87,7 @@ fn built(literals: &[(&str, String)]) -> Vec<Command> {
     commands
 }
 
-/// The string literals of Rust code, unescaped, each with the code of its line before it.
+/// Returns the unescaped string literals of Rust code, each with the line of code that precedes it.
 fn literals(code: &str) -> Vec<(&str, String)> {
     let mut literals = Vec::new();
     let mut rest = code;
@@ -94,7 +95,7 @@ fn literals(code: &str) -> Vec<(&str, String)> {
         let (found, after) = rest[at..].split_at(1);
         rest = match found {
             "/" if after.starts_with('/') => after.trim_start_matches(|c| c != '\n'),
-            // A quote in a character literal.
+            // A quote inside a character literal does not start a string.
             "'" if after.starts_with("\"'") => &after[2..],
             "'" if after.starts_with("\\") => &after[2..],
             "\"" => {
@@ -110,7 +111,7 @@ fn literals(code: &str) -> Vec<(&str, String)> {
     literals
 }
 
-/// The string literal whose opening quote was read, and the code after it.
+/// Parses a string literal after its opening quote. Returns its text and the remaining code.
 fn literal(code: &str) -> (String, &str) {
     let mut text = String::new();
     let mut rest = code;
@@ -136,7 +137,7 @@ fn literal(code: &str) -> (String, &str) {
     panic!("unterminated string: {code:.80}");
 }
 
-/// Commands between backticks, and on lines of their own as in the examples of `--help`.
+/// Finds commands between backticks, and on lines of their own as in the examples of `--help`.
 fn in_message(text: &str) -> Vec<String> {
     let parts = text.split('`').enumerate();
     let parts = parts.flat_map(|(number, part)| match number % 2 {
@@ -146,7 +147,7 @@ fn in_message(text: &str) -> Vec<String> {
     parts.collect()
 }
 
-/// Commands in code blocks, and between backticks.
+/// Finds commands in the code blocks and code spans of a Markdown page.
 fn on_page(page: &str) -> Vec<String> {
     let (mut code, mut prose) = (String::new(), String::new());
     let mut is_code = false;
@@ -169,7 +170,8 @@ fn on_page(page: &str) -> Vec<String> {
         .collect()
 }
 
-/// Lines that begin with one of the programs, joined with their continuation lines.
+/// Returns the lines that start with etcdctl, etcdutl or etcd-syncer, with continuation lines
+/// joined.
 fn on_lines(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let begins = |line: &&str| {
@@ -183,7 +185,7 @@ fn in_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The README, and the pages and manifests below `deploy`.
+/// Returns the path and text of the README, and of each Markdown or YAML file under `deploy`.
 fn pages() -> Result<Vec<(String, String)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut left = vec![root.join("README.md"), root.join("deploy")];

@@ -1,4 +1,4 @@
-//! The commands of etcd's own programs, on a cluster of each release.
+//! Runs the etcdctl and etcdutl commands from messages and documentation on each etcd version.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use super::{Operator, Shape};
 use crate::harness::{Cluster, PASSWORD, Version, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
-/// Peer URLs of a learner that does not run.
+/// Peer URLs for a learner that is never started.
 const URL: &str = "http://127.0.0.1:1";
 const OTHER_URL: &str = "http://127.0.0.1:2";
 
-/// Subcommands that messages and pages give only for these releases and later.
+/// Subcommands that messages and documentation suggest only from the given etcd version on.
 const SINCE: [(&str, Version); 2] = [
-    // On older releases it promotes a learner.
+    // On older versions, `member update` turns a learner into a voter.
     ("member update", Version::V3_5),
     ("downgrade", Version::V3_6),
 ];
 
-/// A cluster with one member.
+/// A single-member cluster and an operator's terminal.
 struct Scene<'a> {
     release: Version,
     cluster: Cluster,
@@ -53,7 +53,8 @@ impl<'a> Scene<'a> {
         Ok(scene)
     }
 
-    /// Completes the commands of messages as a process does that logs in as this user.
+    /// Adds the connection options that an instance logged in as `user` would print to later
+    /// commands.
     fn print_for(&mut self, user: Option<&str>) {
         let reached = Reached {
             endpoints: self.cluster.client_endpoints(),
@@ -106,7 +107,7 @@ impl<'a> Scene<'a> {
         ensure!(shown.contains(release), "{shown}");
 
         let shown = self.run("etcdctl endpoint status -w json", &[]).await?;
-        // On a busy host etcdctl logs warnings before and after it.
+        // On a busy host, etcdctl logs warnings before and after the JSON.
         let json = shown.find("[{").and_then(|at| shown[at..].lines().next());
         let json: Value = serde_json::from_str(json.with_context(|| shown.clone())?)?;
         let id = json[0]["Status"]["header"]["cluster_id"].as_u64();
@@ -137,7 +138,7 @@ impl<'a> Scene<'a> {
                        --initial-cluster b1=https://10.1.0.1:2380 \
                        --initial-advertise-peer-urls https://10.1.0.1:2380 \
                        --initial-cluster-token \"b1-$(date +%s)\"";
-        // As the output of `etcd-syncer seed` says.
+        // etcd 3.4 has no etcdutl. The output of `etcd-syncer seed` suggests the same substitute.
         let program = match self.release {
             Version::V3_4 => "ETCDCTL_API=3 etcdctl",
             Version::V3_5 | Version::V3_6 | Version::V3_7 => "etcdutl",
@@ -156,7 +157,7 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// The id of the only learner, and its URLs.
+    /// The id and peer URLs of the only learner.
     async fn learner(&self) -> Result<(String, Vec<String>)> {
         let members = self.client.cluster_client().member_list().await?;
         let mut learners = members
@@ -175,7 +176,7 @@ impl<'a> Scene<'a> {
         let list = "etcdctl --endpoints \"$PRIMARY\" member list";
         let shown = self.run(list, &[]).await?;
         ensure!(shown.contains(&id), "{shown}");
-        // With a learner that has no client URLs, as etcd-syncer has none.
+        // The health commands must work with a learner that, like etcd-syncer, has no client URLs.
         self.health().await?;
         let promote = ("promote", format!("promote {id}"));
         let promoted = self
@@ -198,7 +199,7 @@ impl<'a> Scene<'a> {
         let remove = "etcdctl --endpoints \"$PRIMARY\" member remove ID";
         self.run(remove, &[("ID", &id)]).await?;
         ensure!(self.learner().await.is_err(), "it is still there");
-        // There is no other member, so the leader stays.
+        // The only member transfers leadership to itself.
         let leader = format!("move-leader {:x}", self.cluster.member_id(0)?);
         let shown = self
             .run("etcdctl move-leader", &[("move-leader", &leader)])
@@ -214,9 +215,10 @@ impl<'a> Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Auth, and the commands of a process whose user has no role that permits them.
+    /// Runs the auth commands, then the commands printed by an instance whose user lacks the
+    /// permissions for them.
     async fn users(&mut self) -> Result<()> {
-        // As after a promotion that could not set the password of root.
+        // The state after a promotion that could not set root's password.
         self.client.user_add("root", "unknown", None).await?;
         self.client.user_grant_role("root", "root").await?;
         self.run("etcdctl user passwd root", &[]).await?;
@@ -256,11 +258,11 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Enables a downgrade to the previous release.
+    /// Enables a downgrade to the previous etcd version.
     async fn downgrade(&mut self) -> Result<()> {
         let older = Version::ALL.iter().rfind(|older| **older < self.release);
         let enable = format!("downgrade enable {}", older.context("a release")?);
-        // A new cluster has no version in its first seconds.
+        // A new cluster has no cluster version for a few seconds.
         eventually("the downgrade is enabled", SOON, async || {
             let downgrade = [("downgrade", enable.as_str())];
             self.operator.run("etcdctl downgrade", &downgrade).await
@@ -291,7 +293,7 @@ async fn administer(release: Version, named: &[Named]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_of_etcd_do_what_is_said_on_each_release() -> Result<()> {
+async fn documented_etcd_commands_work_on_every_version() -> Result<()> {
     let named = collect::commands()?;
     let on = async |release: Version| {
         let done = Box::pin(administer(release, &named)).await;

@@ -1,5 +1,6 @@
-//! Runs every command that a message of the program or a page of its documentation contains: those of
-//! etcdctl and etcdutl on each release of etcd. A new command that no test runs fails these tests.
+//! Runs every command that appears in etcd-syncer's messages or documentation, and fails for a
+//! command that no test runs. `collect` finds the commands and `shape` normalizes them; `etcd` runs
+//! those of etcdctl and etcdutl on each etcd version, and `syncer` those of etcd-syncer.
 
 mod collect;
 mod etcd;
@@ -16,13 +17,13 @@ use shape::Shape;
 
 use crate::harness::{Binaries, Terminal};
 
-/// Runs commands in a terminal and records them.
+/// Runs commands in a terminal and records which ones are covered.
 struct Operator<'a> {
     named: &'a [Named],
     terminal: Terminal,
-    /// Completes those of messages with endpoints and logins.
+    /// Adds endpoints and logins to the commands that etcd-syncer builds at run time.
     connections: Connections,
-    /// Typed when a command asks.
+    /// The input for a command's prompts.
     answers: String,
     covered: BTreeSet<Shape>,
 }
@@ -33,20 +34,19 @@ impl<'a> Operator<'a> {
             named,
             terminal: Terminal::new(binaries)?,
             connections: Connections::default(),
-            // etcdctl asks for a password, and twice for a new one.
+            // etcdctl prompts once for the login's password, and twice for a new password.
             answers: format!("{answer}\n").repeat(3),
             covered: BTreeSet::new(),
         })
     }
 
-    /// Runs a command of a message or a page, with some words replaced by `values`, and returns its
-    /// output.
+    /// Runs a documented command, with the substitutions in `values`, and returns its output.
     async fn run(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
         let command = self.command(text, values)?;
         self.terminal.run(&command, &self.answers).await
     }
 
-    /// The command line for a command of a message or a page.
+    /// Builds the command line for a documented command, and marks the command as covered.
     fn command(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
         let same = self.named.iter().filter(|named| named.text == text);
         let named = same.max_by_key(|named| named.built.is_some());
@@ -61,13 +61,13 @@ impl<'a> Operator<'a> {
             command = command.replace(word, value);
         }
         if named.shape.program == "etcdctl" && !command.contains("--endpoints") {
-            // Its default is another etcd that may run on this machine.
+            // etcdctl's default endpoint could reach an unrelated etcd on this machine.
             command = format!("ETCDCTL_ENDPOINTS=$PRIMARY {command}");
         }
         Ok(command)
     }
 
-    /// Fails if no test covers one of these commands.
+    /// Fails if one of the `expected` commands was not run.
     fn assert_covered<'b>(&self, expected: impl Iterator<Item = &'b Named>) -> Result<()> {
         let is_covered = |named: &&Named| {
             self.covered

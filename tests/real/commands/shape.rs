@@ -1,4 +1,5 @@
-//! A command without its values: the program, the subcommand and the options.
+//! Reduces a command to its program, subcommand and option names, without values. Commands are
+//! compared in this form to decide whether a test covers them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,12 +7,12 @@ use std::fmt;
 pub(super) const SYNCER: &str = "etcd-syncer";
 const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", SYNCER];
 
-/// Subcommands that have subcommands.
+/// Subcommands that have subcommands of their own.
 const GROUPS: [&str; 8] = [
     "alarm", "auth", "dump", "endpoint", "member", "role", "snapshot", "user",
 ];
 
-/// Options that only select a cluster or a stream.
+/// Options that only select a cluster or a stream, and are ignored in comparisons.
 const WHERE: [&str; 8] = [
     "--config",
     "--endpoints",
@@ -30,7 +31,7 @@ pub(super) struct Shape {
     pub(super) options: BTreeSet<String>,
 }
 
-/// The program that a word runs: its name, a path, or a variable in a format string.
+/// Recognizes a program by its name, by a path, or by a placeholder in a format string.
 pub(super) fn program(word: &str) -> Option<&'static str> {
     let name = word.rsplit('/').next().unwrap_or(word);
     let name = name.trim_matches(['{', '}']);
@@ -38,7 +39,7 @@ pub(super) fn program(word: &str) -> Option<&'static str> {
 }
 
 impl Shape {
-    /// None if the text does not begin with one of the programs and a subcommand.
+    /// Returns `None` unless the text starts with a known program and a subcommand.
     pub(super) fn of(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace().peekable();
         let program = program(words.next()?)?;
@@ -63,9 +64,9 @@ impl Shape {
         })
     }
 
-    /// Whether a test of `other` covers this command. Pages may name a subcommand of etcdctl without its
-    /// options. An option of etcd-syncer can be an action of its own, such as `switch --abort`, so there
-    /// all must be the same.
+    /// Whether a test of `other` covers this command. The documentation may mention an etcdctl
+    /// subcommand without its options. An option of etcd-syncer can be a separate action, such as
+    /// `switch --abort`, so its options must match exactly.
     pub(super) fn is_covered_by(&self, other: &Self) -> bool {
         let is_same = (self.program, &self.subcommand) == (other.program, &other.subcommand);
         is_same
@@ -86,7 +87,7 @@ impl fmt::Display for Shape {
 }
 
 #[test]
-fn values_do_not_count() {
+fn shape_ignores_values() {
     for (text, shape) in [
         (
             "etcdctl --endpoints \"$A\" --user=root member add us --learner --peer-urls=a",

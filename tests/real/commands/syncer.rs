@@ -1,4 +1,5 @@
-//! Runs the commands of `etcd-syncer` between two clusters, but for those that other tests run.
+//! Runs the documented `etcd-syncer` commands between two clusters, except those that other tests
+//! run.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +14,7 @@ use crate::harness::{Cluster, Process, STREAM, Version, eventually, free_port};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Files below `tests/real`, a test in each, and the commands that it runs.
+/// Commands that other tests run: the file under `tests/real`, the test's name, and the commands.
 const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     (
         "e2e/zookeeper/holds.rs",
@@ -111,11 +112,11 @@ const ELSEWHERE: [(&str, &str, &[&str]); 16] = [
     ),
 ];
 
-/// The shapes of these commands.
+/// Returns the shapes of the commands in `ELSEWHERE`.
 ///
 /// # Errors
-/// If a test does not exist, its file does not have the words of a command, or no message and no page
-/// has the command.
+/// If a listed test does not exist, its file does not contain the words of a command, or the
+/// command appears in no message or documentation.
 fn elsewhere(named: &[Named]) -> Result<BTreeSet<Shape>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let mut shapes = BTreeSet::new();
@@ -142,7 +143,7 @@ fn elsewhere(named: &[Named]) -> Result<BTreeSet<Shape>> {
     Ok(shapes)
 }
 
-/// Two clusters, and a terminal on the host of the syncer.
+/// Two clusters, and a terminal on etcd-syncer's host.
 struct Scene<'a> {
     primary: Cluster,
     standby: Cluster,
@@ -204,7 +205,7 @@ impl<'a> Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Commands that change neither cluster.
+    /// Runs the commands that modify neither cluster.
     async fn look(&mut self) -> Result<()> {
         let shown = self.run("etcd-syncer run --help", &[]).await?;
         ensure!(shown.contains("--advertise-peer-url"), "{shown}");
@@ -213,7 +214,7 @@ impl Scene<'_> {
         let address = self.status_address.clone();
         let status = "etcd-syncer status --listen-status HOST:2391";
         self.run(status, &[("HOST:2391", &address)]).await?;
-        // It repeats until it is interrupted.
+        // `status --watch` runs until it is interrupted.
         let watch = ("etcd-syncer", "! timeout --foreground 5 etcd-syncer");
         let shown = self.run("etcd-syncer status --watch", &[watch]).await?;
         ensure!(
@@ -246,7 +247,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Requests a snapshot, and adds the learner again so that it comes at once.
+    /// Runs `resync`, then removes and adds the learner so that the resync starts immediately.
     async fn resync(&mut self, mut syncer: Process) -> Result<Process> {
         self.run("etcd-syncer resync", &[]).await?;
         let ended = syncer.wait_exit(SOON).await?;
@@ -271,9 +272,9 @@ impl Scene<'_> {
         self.follow(run, &values).await
     }
 
-    /// Promotes the standby without an entry that only the primary has.
+    /// Promotes the standby while the primary has an unreplicated write.
     async fn promote(&mut self, mut syncer: Process) -> Result<()> {
-        // The lock of a killed process expires only after some seconds.
+        // Shut down cleanly: the lock of a killed instance takes several seconds to expire.
         syncer.terminate(SOON).await?;
         let mut syncer = self.follow("etcd-syncer run", &[]).await?;
         syncer.terminate(SOON).await?;

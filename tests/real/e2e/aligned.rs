@@ -1,4 +1,5 @@
-//! A standby at the primary's revisions.
+//! Tests that an aligned standby keeps the primary's revisions, and that clients can therefore
+//! resume on it after a switchover.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Waits until the standby has every field of every key, but for leases, and the revision. So many
-/// keys may have later revisions, as theirs were merged.
+/// Waits until the standby has the primary's revision and every field of every key, except leases.
+/// Up to `merged_max` keys may have later revisions because theirs were merged.
 async fn assert_exact(primary: &Cluster, standby: &Cluster, merged_max: usize) -> Result<()> {
     let (one, other) = (primary.client().await?, standby.client().await?);
     let (revision, keys, copies) = at_one_revision(&one, &other, SOON).await?;
@@ -26,28 +27,29 @@ async fn assert_exact(primary: &Cluster, standby: &Cluster, merged_max: usize) -
     Ok(())
 }
 
-/// One client: slow enough for one transaction for each revision.
+/// Uses a single client, which is slow enough for one standby transaction per revision.
 async fn exact(from: Version, to: Version) -> Result<()> {
     println!("{from:?} -> {to:?}");
     let primary = Cluster::builder(from).start();
     let standby = Cluster::builder(to).no_fsync().start();
     let (primary, standby) = tokio::try_join!(primary, standby)?;
     let _syncer = attach(&primary, &standby, &[]).await?;
-    // With pauses, a disk that stalls for a moment lets no more wait than is written one by one.
+    // The pauses keep a brief disk stall from building a backlog that would be merged.
     let work = Workload::new(12).clients(1).operations(1_500).keys(100);
     let work = work.pause(Duration::from_millis(1));
     work.run_on(primary.client_endpoints()).await?;
     assert_exact(&primary, &standby, 0).await
 }
 
-/// What shows in no key costs no revision, also if the process ends right after it.
+/// An entry that changes no key must not advance the standby's revision, even if the instance shuts
+/// down right after receiving it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_costs_no_revision() -> Result<()> {
+async fn restart_adds_no_revision_to_the_standby() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let mut client = primary.client().await?;
-    // The stream's own beginning costs the standby some.
+    // The first checkpoints put the standby a few revisions ahead. Let the primary catch up.
     for number in 0..10 {
         client.put("first", number.to_string(), None).await?;
     }
@@ -72,7 +74,7 @@ async fn a_restart_costs_no_revision() -> Result<()> {
     assert_exact(&primary, &standby, 0).await
 }
 
-/// Compacts nothing.
+/// Puts and deletes keys without compacting, so that a snapshot contains their whole history.
 async fn write(mut client: Client, seed: u64) -> Result<()> {
     for number in 0..450 {
         let key = format!("{:02}", number * seed % 97);
@@ -85,9 +87,10 @@ async fn write(mut client: Client, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// The history that a snapshot has takes the place of a log that was cut.
+/// When the leader has compacted its raft log, the revisions are replayed from the snapshot's
+/// history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revisions_are_the_same_after_an_absence() -> Result<()> {
+async fn revisions_match_after_an_outage_that_needs_a_snapshot() -> Result<()> {
     let primary = Cluster::builder(Version::V3_7).no_fsync();
     let primary = primary.snapshot_count(100).catch_up_entries(100).start();
     let standby = Cluster::builder(Version::V3_6).no_fsync().start();
@@ -99,7 +102,8 @@ async fn revisions_are_the_same_after_an_absence() -> Result<()> {
         syncer.kill()?;
         working.await??;
         syncer.respawn()?;
-        // An entry without a revision that comes last costs the standby one; then two are merged.
+        // A trailing entry without a revision uses one revision of the standby, so each round may
+        // merge two.
         assert_exact(&primary, &standby, 2 * 3).await?;
     }
     let installations = syncer.installations()?;
@@ -109,7 +113,7 @@ async fn revisions_are_the_same_after_an_absence() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_revision_is_the_same() -> Result<()> {
+async fn every_key_keeps_the_primary_revisions() -> Result<()> {
     let pairs = [
         (Version::V3_5, Version::V3_7),
         (Version::V3_4, Version::V3_4),
@@ -123,10 +127,10 @@ async fn each_revision_is_the_same() -> Result<()> {
     Ok(())
 }
 
-/// Leases that nobody uses, compactions and members that start have no revision, and a standby that
-/// got one for them would give a lock that is taken next another one than the primary.
+/// Unused leases, compactions and member starts create no revision on the primary. If they did on
+/// the standby, the next lock key would get a different revision there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiet_primary_costs_no_revision() -> Result<()> {
+async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync().start();
     let standby = Cluster::builder(Version::V3_6).no_fsync().start();
     let (primary, mut standby) = tokio::try_join!(primary, standby)?;
@@ -142,7 +146,7 @@ async fn a_quiet_primary_costs_no_revision() -> Result<()> {
         .await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_exact(&primary, &standby, 0).await?;
-    // What waits for a revision is no lag, and the stream is in sync.
+    // Entries that are buffered until the next revision do not count as lag: the stream is in sync.
     let committed = primary.status(0).await?.raft_index();
     let is_current = |status: &Value| {
         status["raft"]["applied"].as_u64() >= Some(committed)
@@ -172,16 +176,16 @@ async fn a_quiet_primary_costs_no_revision() -> Result<()> {
     Ok(())
 }
 
-/// What a client held on the primary, and what it goes on with on the standby.
+/// A client's state from the primary, with which it resumes on the standby.
 struct Held {
-    /// The last revision that it saw of a watch.
+    /// The last revision that the client's watch has seen.
     seen: i64,
-    /// The revision at which it created the key of its lock.
+    /// The create revision of the client's lock key.
     lock: i64,
 }
 
-/// A burst of 8 clients beside somebody who holds a lock, then a move. Who goes on from a revision of
-/// the primary gets every later change, and the last state of what it saw.
+/// Runs 8 writers beside a lock holder, then a switchover. A client that resumes from a revision of
+/// the primary must get every later change, and end up with the current state.
 async fn moved(from: Version, to: Version) -> Result<()> {
     let primary = Cluster::builder(from).no_fsync().start();
     let standby = Cluster::builder(to).no_fsync().start();
@@ -189,7 +193,7 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     let mut client = primary.client().await?;
     client.put("first", "", None).await?;
     let mut syncer = attach_seeded(&primary, &mut standby).await?;
-    // A debug build on a busy machine replays some 90 revisions a second, and must not merge.
+    // A debug build on a busy machine replays about 90 revisions per second, and must not merge.
     syncer.respawn_with(["--exact-replay-max=10m"])?;
     wait_in_sync(&mut syncer, &primary).await?;
     let work = Workload::new(13).clients(8).operations(4_000).keys(200);
@@ -203,7 +207,7 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     let (seen, before) = read_keys(&client).await?;
     let held = Held { seen, lock };
     wait_in_sync(&mut syncer, &primary).await?;
-    // These the client does not see any more.
+    // The client does not see these writes before the switchover.
     for number in 0..300 {
         client.put(format!("late/{number}"), "1", None).await?;
     }
@@ -215,7 +219,8 @@ async fn moved(from: Version, to: Version) -> Result<()> {
     let done = done.with_context(|| syncer.log().unwrap_or_default())?;
     ensure!(done["clients"] == "same", "{done}\n{}", syncer.log()?);
     println!("{from:?} -> {to:?}: {}", done["steps"]);
-    // Where it is lower, a client with a password that only writes hangs.
+    // A simple token contains the raft index of its login. On a cluster with a lower index, the
+    // requests of a client that only writes would hang.
     let index = |status: StatusResponse| status.raft_index();
     let (there, here) = (primary.status(0).await?, standby.status(0).await?);
     ensure!(index(here) >= index(there), "the raft index is lower");
@@ -234,7 +239,7 @@ async fn goes_on(standby: &Client, held: &Held, before: &Keys) -> Result<()> {
     );
     ensure!(mine.lease() != 0, "{mine:?}");
 
-    // A cache that is fed by the watch ends up with what the cluster holds.
+    // A cache that is fed by the watch must end up equal to the cluster's keys.
     let mut cache = before.clone();
     let options = WatchOptions::new()
         .with_all_keys()
@@ -279,7 +284,7 @@ async fn goes_on(standby: &Client, held: &Held, before: &Keys) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_go_on_where_they_were() -> Result<()> {
+async fn watches_and_locks_resume_after_a_switchover() -> Result<()> {
     let pairs = [
         (Version::V3_6, Version::V3_6),
         (Version::V3_4, Version::V3_4),

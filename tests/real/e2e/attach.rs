@@ -1,4 +1,5 @@
-//! Attaching to a primary: whatever is wrong is found before the primary is changed. And detaching.
+//! Tests `attach` and `detach`. The preflight checks must find every mistake before the primary is
+//! modified.
 
 use std::collections::BTreeMap;
 use std::process::Output;
@@ -17,14 +18,14 @@ const SOON: Duration = Duration::from_secs(30);
 /// Options of `attach`, by name.
 type Options = BTreeMap<&'static str, String>;
 
-/// What is changed, and words of the check that finds it.
+/// Options to override, and text from the check that must fail as a result.
 type Mistake = (Vec<(&'static str, String)>, &'static str);
 
 fn local(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// Options that are right.
+/// Returns a valid set of options.
 fn right(primary: &Cluster, standby: &Cluster, folder: &tempfile::TempDir) -> Result<Options> {
     let ours = local(free_port()?);
     let data = folder.path().join("data").display().to_string();
@@ -52,7 +53,7 @@ async fn run(verb: &str, options: &Options, more: &[&str]) -> Result<Output> {
     Ok(tokio::time::timeout(SOON, command.output()).await??)
 }
 
-/// The checks that `attach` makes, and whether it is content.
+/// Runs `attach --dry-run`. Returns its checks, and whether it succeeded.
 async fn checks(options: &Options) -> Result<(Vec<Value>, bool)> {
     let output = run("attach", options, &["--dry-run", "--json"]).await?;
     let report: Value =
@@ -62,7 +63,7 @@ async fn checks(options: &Options) -> Result<(Vec<Value>, bool)> {
     Ok((checks, output.status.success()))
 }
 
-/// Each mistake must be found, and the primary must stay as it is.
+/// Asserts that a check reports each mistake, and that the primary is not modified.
 async fn assert_found(primary: &Cluster, right: &Options, mistakes: Vec<Mistake>) -> Result<()> {
     let before = (primary.member_list().await?, revision(primary).await?);
     for (changes, words) in mistakes {
@@ -212,7 +213,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let (checks, is_content) = checks(&right).await?;
     ensure!(is_content, "{checks:#?}");
 
-    // Another one has the place.
+    // Another learner occupies the only learner slot.
     let left = primary.add_learner(&local(free_port()?)).await?;
     assert_found(&primary, &right, vec![(vec![], "--max-learners")]).await?;
     let endpoints = Options::from([("primary-endpoints", endpoints(&primary))]);
@@ -233,7 +234,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn mistakes_about_certificates_and_users_are_found() -> Result<()> {
+async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
     let (primary, standby) =
         tokio::try_join!(one().secured(Login::Passwords).start(), one().start())?;
     let security = primary.security().context("it is secured")?;
@@ -297,7 +298,8 @@ async fn mistakes_about_certificates_and_users_are_found() -> Result<()> {
     Ok(())
 }
 
-/// All releases: members are made to connect before there is a learner, and stay as they are.
+/// On every etcd version, `attach` makes the members connect to the peer URL before it adds the
+/// learner. The primary's leader and term must not change.
 #[tokio::test]
 async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
     for &version in cases(&Version::ALL) {
@@ -315,7 +317,7 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         let replica = local(free_port()?);
         options.insert("replica-peer-urls", replica.clone());
         let added = eventually("the learner is attached", SOON, async || {
-            // Members must have been connected for some seconds.
+            // etcd adds a member only after the others have been connected for a few seconds.
             let output = run("attach", &options, &["--yes", "--json"]).await?;
             ensure!(output.status.success(), "{output:?}");
             Ok(serde_json::from_slice::<Value>(&output.stdout)?)
@@ -351,10 +353,10 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
     Ok(())
 }
 
-/// What members were not told by flags is learned, too, and the value that is named carries the
-/// largest requests: one of a long value, and one of long names.
+/// `attach` must detect the standby's request limit even if no flag sets it. The limit that it
+/// suggests must fit the largest requests: one with a long value, and one with long keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_request_size_that_is_named_is_enough() -> Result<()> {
+async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
     const TAKEN: usize = 4 << 20;
     const WITHIN: Duration = Duration::from_secs(120);
     let taken = format!("--max-request-bytes={TAKEN}");

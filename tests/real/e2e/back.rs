@@ -1,4 +1,5 @@
-//! Clients go to the standby and back again, whatever ends on the way.
+//! Tests failback (`switch --back`) after a switchover and after a failover, with the commands
+//! killed after each step.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,11 +15,11 @@ use crate::harness::{
 };
 
 const SOON: Duration = Duration::from_secs(30);
-/// A lease that its client keeps alive, wherever that is.
+/// A lease that the client keeps alive on whichever cluster it is connected to.
 const LEASE: i64 = 5;
 const LEASE_TTL: i64 = 5;
 
-/// What lets the program into a primary.
+/// Returns the options for connecting and logging in to `primary`.
 async fn primary_args(primary: &Cluster, folder: &Path) -> Result<Vec<String>> {
     let security = primary.security().context("it is secured")?;
     let password = folder.join("password");
@@ -61,14 +62,14 @@ async fn count(client: &Client, key: &str) -> Result<i64> {
     Ok(client.kv_client().get(key, None).await?.count())
 }
 
-/// Create and mod revision.
+/// The key's create revision and mod revision.
 async fn revisions(client: &Client, key: &str) -> Result<(i64, i64)> {
     let found = client.kv_client().get(key, None).await?;
     let found = found.kvs().first().context("the key is gone")?;
     Ok((found.create_revision(), found.mod_revision()))
 }
 
-/// The same command again renews leases for clients that are not there yet.
+/// Repeating `switch` with `--hold` must renew the leases of clients that have not moved yet.
 async fn held_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
     let client = new.client().await?;
     let alive = keep_alive(client.clone());
@@ -86,7 +87,8 @@ async fn held_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A planned switch-over, killed after each step, and back: the old primary goes on where it was.
+/// Runs a switchover that is killed after each step, then `switch --back`: the old primary becomes
+/// the standby and resumes from its existing data.
 async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) -> Result<Syncer> {
     let there = old.client().await?;
     let options = LeaseGrantOptions::new().with_id(LEASE);
@@ -103,7 +105,7 @@ async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) ->
     let refused = there.kv_client().put("late", "", None).await;
     ensure!(refused.is_err(), "the old primary takes writes");
     held_for_late_clients(new, args).await?;
-    // Nobody is logged in any more whose user was replicated.
+    // Log in again: replicating a user invalidates its tokens on the standby.
     let here = new.client().await?;
     let alive = keep_alive(here.clone());
 
@@ -128,7 +130,8 @@ async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) ->
     ensure!(done["users_without_password"] == json!([]), "{done}");
     let syncer = attach(new, old, &[]).await?;
     wait_same_keys_and_values(new, old, SOON).await?;
-    // Before 3.6 anybody can change users of a frozen primary, so all is compared.
+    // Before 3.6, users can still be changed on a frozen primary, so the failback compares
+    // everything.
     if from >= Version::V3_6 {
         ensure!(done["revisions"].as_u64() > Some(0), "{done}");
         let there = old.client().await?;
@@ -139,14 +142,15 @@ async fn switched(old: &Cluster, new: &Cluster, folder: &Path, from: Version) ->
     Ok(syncer)
 }
 
-/// A lease may run out at any time.
+/// Returns the keys without a lease, as leased keys may expire at any time.
 async fn without_leases(client: &Client) -> Result<Keys> {
     let (_, mut keys) = read_keys(client).await?;
     keys.retain(|_, kept| kept.lease == 0);
     Ok(keys)
 }
 
-/// The new primary is lost, and comes back with something that nobody else has.
+/// Fails over from the new primary, which then returns with unreplicated writes and is made a
+/// standby.
 async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Syncer) -> Result<()> {
     let here = new.client().await?;
     syncer.pause()?;
@@ -160,7 +164,7 @@ async fn lost(old: &Cluster, new: &mut Cluster, folder: &Path, mut syncer: Synce
     there.kv_client().put("after", "1", None).await?;
     let before = without_leases(&there).await?;
 
-    // Whoever is late changes nothing.
+    // Neither a resumed instance nor a late `replay` may write to the promoted cluster.
     syncer.resume()?;
     let disk = new.data_dir(0)?.display().to_string();
     let late = command("replay", old, &["--data-dir", &disk]).await?;
@@ -194,7 +198,7 @@ fn saved(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(files.into_iter().filter(is_database).collect())
 }
 
-/// What was overwritten can be had from the file that was saved before.
+/// The writes that the failback overwrote must be recoverable from the snapshot that it saved.
 async fn check_saved(folder: &Path, old: &Cluster, release: Version) -> Result<()> {
     let files = saved(folder)?;
     let file = files
@@ -214,7 +218,7 @@ async fn check_saved(folder: &Path, old: &Cluster, release: Version) -> Result<(
     Ok(())
 }
 
-/// What was promoted, and has forgotten it, is a primary like any other.
+/// After `promote --forget`, a promoted cluster can be replicated like any other primary.
 async fn has_new_standby(old: &mut Cluster, first: Syncer, release: Version) -> Result<()> {
     let members = old.member_list().await?;
     let learners = members.iter().filter(|member| member.is_learner());
@@ -238,7 +242,7 @@ async fn there_and_back(from: Version, to: Version) -> Result<()> {
     let mut first = attach(&old, &new, &[]).await?;
     let back = Box::pin(switched(&old, &new, folder.path(), from)).await?;
     Box::pin(lost(&old, &mut new, folder.path(), back)).await?;
-    // The first syncer finds everything as it left it.
+    // The roles are the original ones again, so the first instance can resume.
     first.respawn()?;
     wait_phase(&mut first, "streaming").await?;
     wait_same_keys_and_values(&old, &new, SOON).await?;
@@ -258,7 +262,7 @@ async fn there_and_back(from: Version, to: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_go_to_the_standby_and_back() -> Result<()> {
-    // 3.4 takes no password hashes, so nobody could log in there afterwards.
+    // etcd 3.4 is left out: it accepts no password hashes, so no user could log in after the move.
     let pairs = [
         (Version::V3_6, Version::V3_7),
         (Version::V3_5, Version::V3_6),

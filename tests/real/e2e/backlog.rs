@@ -1,4 +1,4 @@
-//! A learner that was stopped until a large backlog lay behind it catches up, at a bounded price.
+//! Tests that a learner catches up on a large backlog with bounded traffic and memory.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::harness::{Cluster, Version, attach, cases, connect, wait_same_keys_an
 const VALUE_BYTES: usize = 100_000;
 const VALUES: usize = 1_000;
 const WRITERS: usize = 16;
-/// What may be sent for each byte of the backlog, in tenths.
+/// The most that the leader may send, in tenths of the backlog's size.
 const SENT_TENTHS_MAX: u64 = 25;
 const MEMORY_BYTES_MAX: u64 = 250_000_000;
 
@@ -64,7 +64,7 @@ async fn backlog(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that came in, whichever way.
+/// Bytes received from the primary, over all channels.
 fn received(status: &serde_json::Value) -> u64 {
     let channels = status["transport"]["received_bytes"].as_object();
     channels.map_or(0, |channels| {
@@ -83,10 +83,10 @@ async fn a_backlog_of_100_mb() -> Result<()> {
     Ok(())
 }
 
-/// A leader probes with a part of its log, and sends all of the rest once that was acknowledged: which
-/// is what is durable, and may end within what it sent.
+/// A leader probes with a part of its log, and sends all the rest once the learner acknowledges.
+/// The learner acknowledges only durable entries, which may end in the middle of the probe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_of_large_entries_is_taken_at_once() -> Result<()> {
+async fn log_of_large_entries_is_received_without_repeated_probes() -> Result<()> {
     const ENTRIES: usize = 300;
     let primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;

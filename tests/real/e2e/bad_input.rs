@@ -1,5 +1,6 @@
-//! What the program does about wrong input and broken surroundings: the exit code, what it says, and
-//! that it waits where waiting helps and then goes on by itself.
+//! Tests how etcd-syncer handles wrong input and a broken environment: its exit code, its message,
+//! and that it waits and then resumes by itself where waiting helps. This file has the shared
+//! helpers; each submodule covers one kind of mistake.
 
 mod certificates;
 mod ends;
@@ -26,21 +27,22 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, ClusterBuilder, Syncer, SyncerBuilder, Version};
 
-/// The stream's name, as the harness has it.
+/// The stream name that the harness uses.
 const STREAM: &str = "test";
-/// How long it may take to do what it does at once.
+/// The timeout for steps that should be immediate.
 const SOON: Duration = Duration::from_secs(20);
 
 fn one_member() -> ClusterBuilder {
     Cluster::builder(Version::V3_7).no_fsync()
 }
 
-/// A primary and a standby of one member each.
+/// Starts a primary and a standby with one member each.
 async fn pair() -> Result<(Cluster, Cluster)> {
     tokio::try_join!(one_member().start(), one_member().start())
 }
 
-/// Adds the learner, starts the process and waits until it follows the primary.
+/// Adds the learner, starts an instance and waits until it replicates. Also returns the learner's
+/// id.
 async fn streaming(primary: &Cluster, builder: SyncerBuilder) -> Result<(Syncer, u64)> {
     let learner = primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
@@ -56,7 +58,7 @@ async fn wait_streaming(syncer: &mut Syncer) -> Result<Value> {
         .await
 }
 
-/// It ends by itself with `code`, and what it says last has all of `words` in it.
+/// Asserts that the instance exits with `code`, and that its last log line contains all of `words`.
 async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
     let ended = syncer.wait_exit(SOON).await?;
     let log = syncer.log()?;
@@ -75,7 +77,8 @@ fn assert_says(text: &str, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// It waits in `phase`: the status page and `/readyz` say why, with all of `words`.
+/// Asserts that the instance waits in `phase`, and that its status and `/readyz` report a reason
+/// that contains all of `words`. Returns the reason.
 async fn assert_waits(syncer: &mut Syncer, phase: &str, words: &[&str]) -> Result<String> {
     let status = syncer
         .wait_status(&format!("it says {words:?}"), SOON, |status| {
@@ -95,7 +98,7 @@ async fn assert_not_ready(syncer: &Syncer, words: &[&str]) -> Result<()> {
     assert_says(&ready.body, words)
 }
 
-/// It shows that the standby does not take a batch, and why.
+/// Asserts that the status reports a failing write to the standby, with all of `words`.
 async fn assert_standby_trouble(syncer: &mut Syncer, words: &[&str]) -> Result<()> {
     syncer
         .wait_status(&format!("trouble with {words:?}"), SOON, |status| {
@@ -106,7 +109,7 @@ async fn assert_standby_trouble(syncer: &mut Syncer, words: &[&str]) -> Result<(
     assert_not_ready(syncer, words).await
 }
 
-/// It has halted and shows why; told to stop, it ends with `code`.
+/// Asserts that the instance halts and reports the reason, and exits with `code` on SIGTERM.
 async fn assert_halts(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<()> {
     let status = syncer
         .wait_status("it halts", SOON, |status| status["phase"] == "halted")
@@ -126,7 +129,7 @@ async fn assert_halts(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<
     Ok(())
 }
 
-/// Ends it with SIGTERM, which must leave nothing half-done.
+/// Sends SIGTERM and asserts that the instance shuts down cleanly.
 async fn assert_stops(syncer: &mut Syncer) -> Result<()> {
     syncer.terminate()?;
     let ended = syncer.wait_exit(Duration::from_secs(5)).await?;
@@ -134,7 +137,7 @@ async fn assert_stops(syncer: &mut Syncer) -> Result<()> {
     Ok(())
 }
 
-/// Puts `key` into the primary and returns the index of the entry that did.
+/// Puts `key` into the primary and returns the raft index of that entry.
 async fn put_alone(primary: &Cluster, key: &str, value: Vec<u8>) -> Result<u64> {
     primary.client().await?.put(key, value, None).await?;
     Ok(primary.status(0).await?.raft_index())
@@ -153,7 +156,7 @@ async fn store_checkpoint(client: &mut Client, value: impl Into<Vec<u8>>) -> Res
     Ok(())
 }
 
-/// Runs the program until it ends, in `folder` and without any variable of its own.
+/// Runs etcd-syncer to completion in `folder`, without inherited `ETCD_SYNCER_` variables.
 async fn run(folder: &Path, args: &[&str], envs: &[(&str, &str)]) -> Result<Output> {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
     command.current_dir(folder).args(args);

@@ -1,4 +1,5 @@
-//! Comparing the standby with its primary while clients write, and mending it.
+//! Tests `check` and the periodic comparison: comparing the standby with the primary while clients
+//! write, and repairing differences.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(20);
 const KEYS: usize = 2_000;
-/// Comparisons under load.
+/// The number of comparisons under load.
 const ROUNDS: usize = 4;
 
-/// Exit code and report.
+/// Runs `check`, and returns its exit code and JSON report.
 async fn check(
     primary: &Cluster,
     standby: &Cluster,
@@ -30,7 +31,7 @@ async fn check(
     Ok((output.status.code(), report))
 }
 
-/// Differences of each kind that no watch for stray writes repairs first.
+/// Creates one difference of each kind, in a way that the detection of stray writes does not see.
 async fn meddle(standby: &Cluster) -> Result<Client> {
     let mut meddler = standby.client().await?;
     let lease = meddler.lease_grant(3600, None).await?.id();
@@ -60,7 +61,7 @@ fn has_found(report: &Value) -> Result<()> {
     Ok(())
 }
 
-/// A standby that has some keys under other names.
+/// Starts a stream that rewrites a prefix, and waits until `KEYS` keys are replicated.
 async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cluster, Syncer)> {
     let primary = Cluster::builder(from).no_fsync().start();
     let standby = Cluster::builder(to).no_fsync().start();
@@ -75,7 +76,7 @@ async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cl
         client.put(format!("k/{number:05}"), value, None).await?;
     }
     client.put("not/replicated", "", None).await?;
-    // One transaction per revision, of which a busy debug build makes fewer than 100 a second.
+    // Each revision is one transaction, and a busy debug build writes fewer than 100 per second.
     eventually("all keys", 6 * SOON, async || {
         let last = format!("copy/{:05}", KEYS - 1);
         let (_, keys) = read_keys(&standby.client().await?).await?;
@@ -87,7 +88,7 @@ async fn start(from: Version, to: Version, args: &[&str]) -> Result<(Cluster, Cl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn differences_are_found_and_none_are_made_up() -> Result<()> {
+async fn check_finds_differences_and_has_no_false_positives_under_load() -> Result<()> {
     let (primary, standby, mut syncer) = start(Version::V3_6, Version::V3_5, &[]).await?;
     let work = Workload::new(7).clients(4).operations(1_000_000).keys(300);
     let working = tokio::spawn(work.run_on(primary.client_endpoints()));
@@ -101,7 +102,8 @@ async fn differences_are_found_and_none_are_made_up() -> Result<()> {
     let _aborted = working.await;
     let follows = |status: &Value| status["not_in_sync"].is_null() && status["lag"]["entries"] == 0;
     syncer.wait_status("everything", 2 * SOON, follows).await?;
-    // It compares by itself a minute after its start, and must not be faster than this test.
+    // An instance runs its own comparison a minute after it starts. Restart it, so that it does not
+    // repair the differences first.
     syncer.respawn()?;
     syncer.wait_status("it goes on", SOON, follows).await?;
 
@@ -111,7 +113,7 @@ async fn differences_are_found_and_none_are_made_up() -> Result<()> {
         ensure!(code == Some(1), "{report}");
         has_found(&report["differences"])?;
     }
-    // The running syncer mends it.
+    // With `--repair`, the running instance does the repair.
     let (code, report) = check(&primary, &standby, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
     has_found(&report["repaired"]["differences"])?;
@@ -135,7 +137,7 @@ async fn differences_are_found_and_none_are_made_up() -> Result<()> {
     Ok(())
 }
 
-/// The process compares by itself, each hour unless it is told otherwise.
+/// A running instance compares periodically, by default every hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_others_change_is_mended() -> Result<()> {
     let (primary, standby, mut syncer) =
@@ -154,7 +156,8 @@ async fn what_others_change_is_mended() -> Result<()> {
     let saved = std::fs::read_to_string(syncer.data_dir().join("stray-writes.jsonl"))?;
     ensure!(saved.lines().count() == 4, "{saved}");
 
-    // Without a syncer the command does it, users and roles too.
+    // If no instance is running, `check --repair` does the repair itself, including users and
+    // roles.
     let mut client = primary.client().await?;
     client.role_add("reader").await?;
     let all = Permission::read("k/").with_prefix();
@@ -196,7 +199,7 @@ async fn what_others_change_is_mended() -> Result<()> {
     Ok(())
 }
 
-/// Replaces text in the database of a member that is stopped, as a disk or a fault of etcd does.
+/// Replaces bytes in a stopped member's database, to simulate corruption by a disk or by etcd.
 fn damage(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) -> Result<()> {
     let path = cluster.database(member)?;
     let mut bytes = std::fs::read(&path)?;
@@ -213,7 +216,7 @@ fn damage(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_drifted_apart_is_named() -> Result<()> {
+async fn check_members_reports_the_member_that_diverged() -> Result<()> {
     for &version in cases(&[Version::V3_5, Version::V3_4, Version::V3_7]) {
         let builder = Cluster::builder(version).members(3).no_fsync();
         let mut cluster = builder.start().await?;

@@ -1,4 +1,5 @@
-//! Random work on a real primary; afterwards the standby, and what we hold, are what the primary has.
+//! Runs a random workload on a real primary, then compares the standby and etcd-syncer's primary
+//! state with the primary.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::harness::{
     eventually, wait_same_keys_and_values,
 };
 
-/// Operations of one run, unless the environment says otherwise.
+/// Operations per run, unless `ETCD_SYNCER_TEST_OPERATIONS` is set.
 const OPERATIONS: usize = 5_000;
 
 fn setting(name: &str, default: usize) -> usize {
@@ -21,7 +22,7 @@ fn setting(name: &str, default: usize) -> usize {
         .unwrap_or(default)
 }
 
-/// 8 clients at work on 500 keys while the leader is killed twice.
+/// Runs 8 clients on 500 keys, and kills the leader twice meanwhile.
 async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
     let operations = setting("ETCD_SYNCER_TEST_OPERATIONS", OPERATIONS);
     let seed = setting("ETCD_SYNCER_TEST_SEED", usize::try_from(seed)?) as u64;
@@ -82,7 +83,8 @@ async fn differential(from: Version, to: Version, seed: u64) -> Result<()> {
     assert_same_state(&Dump::read(&dump_file)?, &primary).await
 }
 
-/// The oldest release to the newest, and with `ETCD_SYNCER_TEST_RELEASES=all` others too.
+/// Replicates from the oldest etcd version to the newest. `ETCD_SYNCER_TEST_RELEASES=all` adds the
+/// other pairs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_work() -> Result<()> {
     let pairs = [

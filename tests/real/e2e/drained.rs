@@ -1,4 +1,5 @@
-//! The primary is lost, and what is left of it has entries that the standby lacks.
+//! Tests that a failover recovers unreplicated entries from a running instance, a surviving member
+//! or the members' data directories.
 
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ async fn freeze(client: &Client, standby: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A primary that was frozen when its syncer was lost.
+/// Returns a primary and its standby, after freezing the primary and then killing the instance.
 async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
     let primary = Cluster::builder(version).members(3).no_fsync().start();
     let standby = Cluster::builder(Version::V3_7).no_fsync().start();
@@ -43,8 +44,8 @@ async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
     Ok((primary, standby))
 }
 
-/// A primary that wrote on after its syncer was lost, and of which one member is left; its last
-/// revision.
+/// Returns a primary that accepted writes after the instance was killed and then lost quorum, its
+/// standby, and the primary's last revision.
 async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
     let (mut primary, standby) = frozen(version).await?;
     let urls = primary.client_endpoints().join(",");
@@ -64,9 +65,9 @@ async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
     Ok((primary, standby, revision))
 }
 
-/// Kills two of three members.
+/// Kills two of the three members.
 async fn lose_quorum(primary: &mut Cluster) -> Result<()> {
-    // Each member hears how far the log is committed with the next heartbeat.
+    // A follower learns the commit index only with the next heartbeat.
     eventually("all members know it", SOON, async || {
         let mut indexes = Vec::new();
         for member in 0..3 {
@@ -94,10 +95,10 @@ async fn has_all(standby: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The standby is away for longer than the lock lasts, and the primary is lost meanwhile. The only
-/// syncer has what was written.
+/// The standby is down for longer than the lock's TTL, and the primary is lost meanwhile. The
+/// instance then has the only copy of the last writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_syncer_keeps_what_it_holds_while_the_standby_is_away() -> Result<()> {
+async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> Result<()> {
     let cluster = |version| Cluster::builder(version).no_fsync().start();
     let (mut primary, mut standby) =
         tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
@@ -130,10 +131,10 @@ async fn a_syncer_keeps_what_it_holds_while_the_standby_is_away() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_left_gives_what_the_standby_lacks() -> Result<()> {
+async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Result<()> {
     let (primary, standby, revision) = Box::pin(lost(Version::V3_6)).await?;
     let urls = primary.client_endpoints().join(",");
-    // No member can let us in by it any more.
+    // A login is a raft proposal, so the password cannot be used without quorum.
     let password = tempfile::NamedTempFile::new()?;
     std::fs::write(&password, PASSWORD)?;
     let password = password.path().to_str().context("a path")?;
@@ -149,9 +150,9 @@ async fn a_member_that_is_left_gives_what_the_standby_lacks() -> Result<()> {
     has_all(&standby).await
 }
 
-/// What it logged since then are writes that it refused, and 3.4 would not give them.
+/// The entries after the freeze are rejected writes, and could not be recovered from a 3.4 member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_primary_has_nothing_that_the_standby_lacks() -> Result<()> {
+async fn promote_recovers_nothing_from_a_frozen_primary() -> Result<()> {
     on(&[Version::V3_4], async |version| {
         let (mut primary, standby) = frozen(version).await?;
         let mut client = primary.client().await?;
@@ -168,7 +169,7 @@ async fn a_frozen_primary_has_nothing_that_the_standby_lacks() -> Result<()> {
     .await
 }
 
-/// No member of 3.4 tells of which term its database is.
+/// A 3.4 member does not report the raft term of its database, so `promote` needs `--data-dir`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disks_give_it_too() -> Result<()> {
     let (mut primary, standby, revision) = Box::pin(lost(Version::V3_4)).await?;

@@ -1,4 +1,4 @@
-//! A standby that somebody emptied, and not by a promotion.
+//! Tests a standby whose keys were deleted by another client, without a promotion.
 
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// The process that is started again names the reason, and what it says fills the standby.
+/// The restarted instance must report the cause, and the commands that it suggests must refill the
+/// standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_standby_is_filled_by_what_is_said() -> Result<()> {
+async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let urls = primary.client_endpoints().join(",");

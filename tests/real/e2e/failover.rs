@@ -1,4 +1,5 @@
-//! The checks before a promotion, and the signals that move clients when the standby opens.
+//! Tests the safety checks of a promotion, and the signals that move clients once the standby
+//! accepts writes: the open key and the `--on-open` hook.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ async fn open_key(cluster: &Cluster) -> Result<Option<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promote_refuses_while_a_running_instance_hears_the_leader() -> Result<()> {
+async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> Result<()> {
     let refuses = async |source| {
         let mut pair = Pair::start(Version::V3_6, source, &[]).await?;
         let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
@@ -35,7 +36,8 @@ async fn promote_refuses_while_a_running_instance_hears_the_leader() -> Result<(
             ensure!(is_refused && said.contains("in contact with its"), "{said}");
         }
         ensure!(open_key(&pair.standby).await?.is_none());
-        // The signal of an instance that died with the primary is no evidence.
+        // The leftover signal of an instance that died with the primary must not block the
+        // promotion.
         pair.syncer.kill()?;
         pair.primary.kill(0)?;
         let promoted = command("promote", &pair.standby, &["--yes"]).await?;
@@ -54,7 +56,7 @@ async fn promote_refuses_while_a_running_instance_hears_the_leader() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forced_promotion_can_freeze_the_living_primary() -> Result<()> {
+async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
     pair.syncer.kill()?;
     let mut client = pair.primary.client().await?;
@@ -70,7 +72,7 @@ async fn a_forced_promotion_can_freeze_the_living_primary() -> Result<()> {
     Ok(())
 }
 
-/// The standby asks for a certificate and a password, as in all tests of [`Pair`].
+/// The standby requires a certificate and a password, as in every test that uses [`Pair`].
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let pair = Pair::start(Version::V3_6, Source::Raft, &[]).await?;
@@ -108,7 +110,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     );
     ensure!(repeated["on_open"]["output"] == expected, "{repeated}");
 
-    // A later switchover away from this cluster makes the same command a mistake.
+    // Once a later switchover has frozen this cluster, repeating the command must be refused.
     let mut frozen = AlarmOptions::new();
     frozen.with_member(freeze::member(ClusterId(1), STREAM, 1).0);
     let mut new = pair.standby.client().await?;
@@ -124,7 +126,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_refuses_the_abort_leaves_a_command_that_unfreezes() -> Result<()> {
+async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
@@ -142,9 +144,9 @@ async fn a_standby_that_refuses_the_abort_leaves_a_command_that_unfreezes() -> R
     Ok(())
 }
 
-/// A young primary sends a new learner its whole log, in which auth is disabled at first.
+/// A new primary sends a new learner its whole raft log, at the start of which auth is disabled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn auth_is_disabled_for_the_present_and_never_for_an_old_entry() -> Result<()> {
+async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Result<()> {
     let primary = Cluster::builder(Version::V3_5).no_fsync();
     let primary = primary.extra_args(["--bcrypt-cost=4"]);
     let standby = Cluster::builder(Version::V3_6).no_fsync();
@@ -154,7 +156,8 @@ async fn auth_is_disabled_for_the_present_and_never_for_an_old_entry() -> Result
     client.user_add("early", PASSWORD, None).await?;
     client.user_add("root", PASSWORD, None).await?;
     client.user_grant_role("root", "root").await?;
-    // Larger than one message of the leader, so that it is replicated before the next entries.
+    // More data than fits in one message from the leader, so that it is replicated before the later
+    // entries.
     for key in 0..30 {
         client.put([key + 1], vec![0; 200_000], None).await?;
     }
@@ -179,7 +182,7 @@ async fn auth_is_disabled_for_the_present_and_never_for_an_old_entry() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_that_gains_role_root_is_named_before_and_after() -> Result<()> {
+async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> Result<()> {
     let cluster = || {
         let cluster = Cluster::builder(Version::V3_6).no_fsync();
         cluster.secured(Login::Certificates).start()
@@ -197,7 +200,8 @@ async fn a_user_that_gains_role_root_is_named_before_and_after() -> Result<()> {
         caveats(&primary, &mut syncer).await? == "[]",
         "it is root on both"
     );
-    // From now on the name of the standby's certificate is that of an application.
+    // From here on, the user in etcd-syncer's certificate for the standby is an application's user
+    // on the primary.
     client.user_delete(SYNCER).await?;
     let by_certificate = UserAddOptions::new().with_no_pwd();
     client.user_add(SYNCER, "", Some(by_certificate)).await?;
@@ -217,7 +221,7 @@ async fn a_user_that_gains_role_root_is_named_before_and_after() -> Result<()> {
     Ok(())
 }
 
-/// etcd 3.4 accepts no password hash.
+/// etcd 3.4 accepts no password hashes, so root cannot log in to this standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
     let cluster = |version| Cluster::builder(version).no_fsync().secured(Login::Both);

@@ -1,4 +1,4 @@
-//! The files of `deploy/haproxy` with real HAProxy, TLS and auth.
+//! Tests the configuration and routing script in `deploy/haproxy` with real HAProxy, TLS and auth.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 use crate::harness::{Cluster, Haproxy, Sites, Version, eventually, halfway, on};
 
 const SOON: Duration = Duration::from_secs(20);
-/// Long enough for several polls of the script.
+/// Long enough for several polls of the routing script.
 const A_WHILE: Duration = Duration::from_millis(1_500);
 
-/// A connection through HAProxy that is not opened again when it closes.
+/// A connection through HAProxy that does not reconnect when it is closed.
 struct Session(WatchStream);
 
 impl Session {
@@ -28,7 +28,8 @@ impl Session {
     }
 }
 
-/// Restarts HAProxy and connects without a pause. The first connection to succeed must reach `cluster`.
+/// Restarts HAProxy and connects in a tight loop. The first connection that succeeds must reach
+/// `cluster`.
 async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()> {
     let id = cluster.cluster_id().await?;
     haproxy.restart()?;
@@ -42,7 +43,7 @@ async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()>
     bail!("no route: {}", haproxy.log())
 }
 
-/// No connection succeeds until the script has logged this text.
+/// Asserts that no connection succeeds until `text` appears in the log after the offset `logged`.
 async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
     let began = Instant::now();
     while began.elapsed() < SOON {
@@ -57,7 +58,8 @@ async fn refuses_until(haproxy: &Haproxy, logged: usize, text: &str) -> Result<(
     bail!("no {text:?} in {}", haproxy.log())
 }
 
-/// Restarts HAProxy with this state file. It must route nowhere, for this reason.
+/// Restarts HAProxy with the given state file, or none. It must route to no cluster, and log
+/// `reason`.
 async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &str) -> Result<()> {
     haproxy.stop();
     match state {
@@ -69,7 +71,7 @@ async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &st
     refuses_until(haproxy, logged, &format!("routing to none: {reason}")).await
 }
 
-/// A script that may no longer read the keys reports that, and leaves the clients where they are.
+/// If the script loses its read permission, it must log the error and keep the current route.
 async fn lose_permission(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let mut root = sites.primary.client().await?;
@@ -90,7 +92,8 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
     .await
 }
 
-/// Sessions stay on the frozen primary until the standby opens, and no longer.
+/// Runs a switchover. Connections must stay on the frozen primary until the standby opens, then
+/// close.
 async fn switch(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
     let args = sites.args()?;
@@ -106,12 +109,13 @@ async fn switch(sites: &Sites) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_follow_a_switchover_and_the_way_back() -> Result<()> {
+async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
     on(&[Version::V3_6], async |version| {
         let mut sites = Box::pin(Sites::start(version, &[])).await?;
         restart_reaches(&mut sites.haproxy, &sites.primary).await?;
 
-        // A session of the process before a reload would miss the move.
+        // A reload must close the old process's connections, which would otherwise miss the
+        // switchover.
         let mut session = Session::open(&sites.haproxy).await?;
         sites.haproxy.reload()?;
         ensure!(session.closes_within(SOON).await, "it outlived the reload");
@@ -119,7 +123,7 @@ async fn clients_follow_a_switchover_and_the_way_back() -> Result<()> {
 
         switch(&sites).await?;
 
-        // An instance that was stopped during the switchover.
+        // Simulate an HAProxy that was stopped during the switchover.
         sites.haproxy.stop();
         std::fs::write(sites.haproxy.state_file(), "a 0\n")?;
         restart_reaches(&mut sites.haproxy, &sites.standby).await?;

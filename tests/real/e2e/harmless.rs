@@ -1,4 +1,5 @@
-//! What a learner must not cost its primary, whatever the standby does.
+//! Tests that the learner costs the primary no memory and little traffic, whatever the standby
+//! does.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,7 +26,7 @@ async fn write(primary: &Cluster, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that came in, whichever way.
+/// Bytes received from the primary, over all channels.
 async fn received(syncer: &Syncer) -> Result<u64> {
     let status = syncer.status().await?;
     let channels = status["transport"]["received_bytes"].as_object();
@@ -33,9 +34,9 @@ async fn received(syncer: &Syncer) -> Result<u64> {
     Ok(bytes.filter_map(Value::as_u64).sum())
 }
 
-/// A leader keeps its log as long as a snapshot of it is not answered.
+/// A leader does not compact its raft log while one of its snapshots is in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_standby_does_not_make_the_leader_keep_its_log() -> Result<()> {
+async fn unresponsive_standby_does_not_block_raft_log_compaction() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6)
         .no_fsync()
         .snapshot_count(100)
@@ -53,7 +54,8 @@ async fn a_frozen_standby_does_not_make_the_leader_keep_its_log() -> Result<()> 
         Ok(log.matches("there is an inflight snapshot").count())
     };
     standby.pause(0)?;
-    // So many that the leader falls back on a snapshot before we know that the standby is frozen.
+    // Enough writes that the leader sends a snapshot before the instance notices the paused
+    // standby.
     write(&primary, 2_000).await?;
     tokio::time::sleep(Duration::from_secs(7)).await;
     let (kept_before, received_before) = (kept()?, received(&syncer).await?);
@@ -68,7 +70,7 @@ async fn a_frozen_standby_does_not_make_the_leader_keep_its_log() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_that_waits_for_a_snapshot_draws_no_traffic() -> Result<()> {
+async fn learner_waiting_for_a_snapshot_causes_little_traffic() -> Result<()> {
     let primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

@@ -1,5 +1,5 @@
-//! After a backlog an aligned standby has the primary's history, or tells its clients that it has
-//! not.
+//! Tests that after a backlog an aligned standby either has the primary's MVCC history, or cancels
+//! the watches that need the merged revisions. Also tests promotions during a backlog.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 16;
 
-/// Puts and deletes of 100 keys by many clients; the revision after them.
+/// Sends `count` puts and deletes on 100 keys from concurrent clients. Returns the last revision.
 pub(super) async fn burst(client: &Client, count: usize) -> Result<i64> {
     let write = async |first: usize| {
         let mut kv = client.kv_client();
@@ -33,7 +33,7 @@ pub(super) async fn burst(client: &Client, count: usize) -> Result<i64> {
     Ok(read_keys(client).await?.0)
 }
 
-/// All fields of the events in these revisions; None if the watch is told "compacted".
+/// Returns all fields of the events from `first` to `last`, or `None` if `first` is compacted.
 pub(super) async fn events(client: &Client, first: i64, last: i64) -> Result<Option<Vec<String>>> {
     let options = WatchOptions::new().with_prefix().with_start_revision(first);
     let mut watch = client.watch_client().watch("k/", Some(options)).await?;
@@ -53,7 +53,8 @@ pub(super) async fn events(client: &Client, first: i64, last: i64) -> Result<Opt
     }
 }
 
-/// Primary, seeded standby, and a syncer that is down. With `cuts_log` a snapshot will be needed.
+/// Returns a primary, a seeded standby and a stopped instance. With `cuts_log` the primary compacts
+/// its raft log early, so the instance will need a snapshot.
 pub(super) async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, Cluster, Syncer)> {
     let mut primary = Cluster::builder(version).no_fsync();
     if cuts_log {
@@ -63,7 +64,8 @@ pub(super) async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, C
     let (primary, mut standby) = tokio::try_join!(primary.start(), standby)?;
     primary.client().await?.put("k/first", "", None).await?;
     let mut syncer = attach_seeded(&primary, &mut standby).await?;
-    // The entry that added the learner waits for a revision, and a stop must not give it one.
+    // The entry that added the learner is buffered until the next revision. The shutdown must not
+    // spend a revision on it.
     let index = primary.status(0).await?.raft_index();
     let has_it = |status: &Value| status["raft"]["applied"].as_u64() >= Some(index);
     syncer.wait_status("its own addition", SOON, has_it).await?;
@@ -73,7 +75,7 @@ pub(super) async fn away(version: Version, cuts_log: bool) -> Result<(Cluster, C
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backlog_leaves_the_same_events() -> Result<()> {
+async fn standby_has_the_same_events_after_a_backlog() -> Result<()> {
     for (version, cuts_log) in cases(&[
         (Version::V3_6, false),
         (Version::V3_4, false),
@@ -96,7 +98,7 @@ async fn a_backlog_leaves_the_same_events() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_told_about_merged_revisions() -> Result<()> {
+async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     let (primary, standby, mut syncer) = Box::pin(away(Version::V3_5, false)).await?;
     let (one, mut other) = (primary.client().await?, standby.client().await?);
     let merged = burst(&one, 2_000).await?;
@@ -139,9 +141,9 @@ async fn clients_are_told_about_merged_revisions() -> Result<()> {
     Ok(())
 }
 
-/// The primary is lost, and its snapshot is on the syncer's disk only.
+/// The primary is lost, and the only copy of its snapshot is in the instance's data directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()> {
+async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
     let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
     let client = primary.client().await?;
     let last = burst(&client, 6_000).await?;
@@ -164,9 +166,9 @@ async fn a_promotion_gets_the_rest_of_a_history_that_is_replayed() -> Result<()>
     Ok(())
 }
 
-/// Until the syncer is through, the standby is between two states.
+/// Until the instance has written the snapshot's whole difference, the standby is inconsistent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promotion_waits_for_a_difference_that_is_written() -> Result<()> {
+async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     let (mut primary, standby, mut syncer) = Box::pin(away(Version::V3_6, true)).await?;
     let mut client = primary.client().await?;
     for round in 0..250 {
@@ -187,7 +189,7 @@ async fn a_promotion_waits_for_a_difference_that_is_written() -> Result<()> {
     Ok(())
 }
 
-/// The checkpoint stands still while the standby hashes their passwords.
+/// The checkpoint does not advance while the standby hashes the users' passwords.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_waits_for_a_backlog_of_users() -> Result<()> {
     let cluster = |cost| {
@@ -199,7 +201,7 @@ async fn a_promotion_waits_for_a_backlog_of_users() -> Result<()> {
     let (mut primary, standby) = tokio::try_join!(cluster("4"), cluster("12"))?;
     let mut syncer = attach(&primary, &standby, &["--revisions=any"]).await?;
     let mut client = primary.client().await?;
-    // From then on it is known by which release's rules users are added.
+    // After the first user, the instance knows which etcd version's rules apply to adding users.
     client.user_add("first", "password", None).await?;
     let index = primary.status(0).await?.raft_index();
     let is_written = |status: &Value| status["raft"]["durable"].as_u64() >= Some(index);

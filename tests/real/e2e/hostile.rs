@@ -1,4 +1,5 @@
-//! Requests and names that etcd accepts, and that are far from ordinary.
+//! Tests unusual input that etcd accepts, such as deeply nested transactions, huge leases and keys
+//! with control characters, and the diagnostics for several rare situations.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ async fn pair(primary_flags: &[&str]) -> Result<(Cluster, Cluster)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_is_nested_too_deeply_halts_with_a_remedy_that_works() -> Result<()> {
+async fn too_deeply_nested_transaction_halts_with_a_working_remedy() -> Result<()> {
     let (primary, standby) = pair(&["--max-txn-ops=1024"]).await?;
     let mut syncer = attach(&primary, &standby, &[&primary_args(&primary)?.concat()]).await?;
     let mut txn = r#"{"success":[{"request_put":{"key":"ZGVlcA==","value":"dg=="}}]}"#.to_owned();
@@ -48,7 +49,8 @@ async fn a_transaction_that_is_nested_too_deeply_halts_with_a_remedy_that_works(
     wait_same_keys_and_values(&primary, &standby, SOON).await
 }
 
-/// etcd lists the keys of a lease in one response, here of more than gRPC's default of 4 MiB.
+/// etcd lists all keys of a lease in one response, which here exceeds gRPC's default limit of 4
+/// MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_reads_a_lease_with_many_long_keys() -> Result<()> {
     let (primary, standby) = pair(&[]).await?;
@@ -70,7 +72,7 @@ async fn check_reads_a_lease_with_many_long_keys() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_never_becomes_a_command() -> Result<()> {
+async fn key_in_a_message_is_escaped_and_cannot_become_a_command() -> Result<()> {
     let (primary, standby) = pair(&[]).await?;
     let key = "a/`etcdctl del --prefix /`\n\u{1b}[31m";
     standby.client().await?.put(key, "", None).await?;
@@ -130,7 +132,7 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_stream_and_a_silent_standby_are_told_apart() -> Result<()> {
+async fn missing_stream_and_unreachable_standby_are_distinguished() -> Result<()> {
     let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let drilled = command("drill", &standby, &[]).await?;
     let said = String::from_utf8(drilled.stderr)?;

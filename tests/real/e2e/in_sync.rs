@@ -1,4 +1,4 @@
-//! What the program says of readiness and of being in sync is true.
+//! Tests that `/readyz`, `/insync` and the metrics report the true state of the stream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ async fn answers(syncer: &Syncer, path: &str, code: u16, words: &str) -> Result<
     Ok(())
 }
 
-/// Makes the standby believe in another revision than it holds, as a misjudged entry would.
+/// Lowers the revision in the checkpoint by one, as a wrongly evaluated entry would.
 async fn miscount(standby: &mut Client) -> Result<()> {
     let key = reserved::checkpoint_key("test");
     let stored = standby.get(key.as_ref(), None).await?;
@@ -30,7 +30,8 @@ async fn miscount(standby: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Every metric stands in the guide, and what stands there is served, but for links without TLS.
+/// Asserts that the served metrics are those in the guide, except for the metrics of TLS
+/// connections.
 async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
     let guide = include_str!("../../../deploy/guide/metrics.md");
     let metrics = syncer.metrics().await?;
@@ -50,7 +51,8 @@ async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
     Ok(())
 }
 
-/// The log begins with what runs, and names an option that has no effect any more once.
+/// Asserts that the log starts with the version and commit, and mentions a retired option only
+/// once.
 fn log_begins_well(syncer: &Syncer) -> Result<()> {
     let log = syncer.log()?;
     let first = log.lines().next().unwrap_or_default();
@@ -66,7 +68,7 @@ fn log_begins_well(syncer: &Syncer) -> Result<()> {
 }
 
 #[tokio::test]
-async fn in_sync_is_proven_by_revision_and_a_difference_halts() -> Result<()> {
+async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
     let one = || Cluster::builder(Version::V3_7).no_fsync();
     let (primary, standby) = tokio::try_join!(one().start(), one().start())?;
     let endpoints = primary.client_endpoints().join(",");
@@ -89,7 +91,7 @@ async fn in_sync_is_proven_by_revision_and_a_difference_halts() -> Result<()> {
     .await?;
     answers(&syncer, "/readyz", 200, "ok").await?;
     ensure!(syncer.metric("etcd_syncer_in_sync").await? >= 1.0);
-    // Some figures come with the second count of the keys.
+    // Some metrics appear only after the keys have been counted twice.
     eventually("the metrics of the guide", SOON, async || {
         metrics_are_listed(&syncer).await
     })

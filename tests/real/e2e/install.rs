@@ -1,5 +1,5 @@
-//! A primary whose log does not begin at 1 any more is attached by a snapshot, and a process that was
-//! away for too long comes back by one.
+//! Tests snapshot installation: when attaching to a primary that has compacted its raft log, after
+//! a long outage, after damage to the ledger, and after `resync`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::harness::{
     cases, wait_same_keys_and_values,
 };
 
-/// Waits until all is equal, stops the program, and compares what it knew.
+/// Waits until the clusters are equal, stops the instance, and compares its dumped state with the
+/// primary.
 async fn settle(
     primary: &Cluster,
     standby: &Cluster,
@@ -37,7 +38,7 @@ async fn settle(
     assert_same_state(&Dump::read(dump.as_ref())?, primary).await
 }
 
-/// Writes as many entries as 3.4 keeps, and some.
+/// Writes more than the 5,000 entries that etcd 3.4 retains.
 async fn fill_log(primary: &Cluster) -> Result<()> {
     let mut writers = JoinSet::new();
     for writer in 0..50 {
@@ -62,7 +63,7 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
         .members(3)
         .no_fsync()
         .snapshot_count(100);
-    // 3.4 keeps 5,000 entries, whatever it is told.
+    // etcd 3.4 always retains 5,000 entries, regardless of its flags.
     let keeps_many = from == Version::V3_4;
     let mut primary = if keeps_many {
         primary.start().await?
@@ -89,7 +90,8 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     settle(&primary, &standby, &mut syncer, file).await?;
     ensure!(syncer.installations()?.len() == 1, "{}", syncer.log()?);
 
-    // Away until the log is cut. The leader that sent the snapshot keeps its log for 30 s more.
+    // Keep the instance down until the log is compacted. Move the leadership first: a leader does
+    // not compact its log for 30 s after sending a snapshot.
     let (leader, size) = (primary.leader().await?, primary.size());
     primary.move_leader((leader + 1) % size).await?;
     let away = Workload::new(seed + 2)
@@ -108,8 +110,8 @@ async fn attached_late(from: Version, to: Version, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// A ledger that lacks a record, or has a damaged one, is not trusted: the standby's own keys are
-/// compared instead.
+/// A ledger with a missing or damaged record is not trusted: the installation compares the snapshot
+/// with the standby's keys instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_ledger_is_replaced() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6)
@@ -136,7 +138,7 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     let mut damaged = journal.value().to_vec();
     *damaged.last_mut().context("a record")? ^= 1;
     client.put(journal.key(), damaged, None).await?;
-    // What somebody else did to the standby meanwhile goes as well.
+    // The installation must also remove a key that another client wrote meanwhile.
     client.put("not of the primary", "", None).await?;
     syncer.respawn()?;
     syncer
@@ -146,8 +148,8 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
             |status| status["phase"] == "installing",
         )
         .await?;
-    // A leader that believes that we are up to date sends no snapshot; the next one believes
-    // nothing.
+    // A leader sends no snapshot to a learner that it considers up to date. A new leader starts
+    // without that knowledge.
     primary.kill(0)?;
     primary.restart(0).await?;
     let work = Workload::new(2).clients(4).operations(600).keys(200);
@@ -163,9 +165,10 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     settle(&primary, &standby, &mut syncer, file).await
 }
 
-/// On a primary whose log is whole no snapshot comes: the log is taken from its first entry.
+/// A primary that still has its whole raft log sends no snapshot, so the resync applies the log
+/// from its first entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn resync_of_a_young_primary_takes_its_whole_log() -> Result<()> {
+async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     let folder = tempfile::tempdir()?;

@@ -1,5 +1,5 @@
-//! Leases of the primary: the program knows them, the standby has none, and the end of a lease
-//! deletes its keys there at once.
+//! Tests leases: the ledger records them, the standby has none, and a revoked or expired lease has
+//! its keys deleted there in one revision. Also tests the replication of compactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +16,10 @@ use crate::harness::{
 };
 
 const SOON: Duration = Duration::from_secs(60);
-/// From an event on the primary to the same on the standby, on a busy machine.
+/// The time within which a change on the primary must reach the standby, on a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(2);
 const TTL: i64 = 600;
-/// How often the process is killed, unless the environment says otherwise.
+/// How many times the instance is killed. `ETCD_SYNCER_TEST_KILLS` overrides it for the churn test.
 const KILLS: usize = 6;
 
 async fn grant(client: &Client, id: i64, ttl: i64) -> Result<()> {
@@ -39,7 +39,7 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
     Ok(())
 }
 
-/// Two clusters and a syncer between them.
+/// A primary, a standby, and an instance between them.
 struct Pair {
     primary: Cluster,
     standby: Cluster,
@@ -76,18 +76,18 @@ async fn life_of_leases(from: Version, to: Version) -> Result<()> {
     for (key, lease) in [("a1", a), ("a2", a), ("b1", b), ("x", a), ("y", b)] {
         put(&client, key, lease).await?;
     }
-    // Moved to another lease, and to none.
+    // Move one key to another lease, and detach one from its lease.
     put(&client, "x", b).await?;
     put(&client, "y", 0).await?;
     pair.wait_same(SOON).await?;
 
-    // A revoke takes the keys along at once, here and there.
+    // A revocation deletes the lease's keys immediately, on both clusters.
     revoke(&client, a).await?;
     let revoked = Instant::now();
     pair.wait_same(AT_ONCE).await?;
     println!("{from:?} -> {to:?}: a revoke after {:?}", revoked.elapsed());
 
-    // So does an expiry, which the primary decides.
+    // So does an expiry, which only the primary decides.
     grant(&client, a, 2).await?;
     put(&client, "short", a).await?;
     pair.wait_same(AT_ONCE).await?;
@@ -99,7 +99,7 @@ async fn life_of_leases(from: Version, to: Version) -> Result<()> {
     .await?;
     pair.wait_same(AT_ONCE).await?;
 
-    // The id is used again, at once and many times over.
+    // Reuse the lease id many times in quick succession.
     for round in 0..50 {
         grant(&client, a, TTL).await?;
         put(&client, &format!("again{}", round % 3), a).await?;
@@ -117,7 +117,7 @@ async fn life_of_leases(from: Version, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_live_and_end() -> Result<()> {
+async fn lease_grants_revocations_and_expiries_are_replicated() -> Result<()> {
     for (from, to) in cases(&[
         (Version::V3_4, Version::V3_7),
         (Version::V3_6, Version::V3_5),
@@ -127,7 +127,8 @@ async fn leases_live_and_end() -> Result<()> {
     Ok(())
 }
 
-/// Lease 9 with many keys; so many of them in a row, then a key without a lease.
+/// Grants lease 9 and attaches `keys` keys to it, with an unleased key after every `in_a_row` of
+/// them.
 async fn large_lease(pair: &Pair, keys: usize, in_a_row: usize, padding: &str) -> Result<()> {
     grant(&pair.client, 9, TTL).await?;
     let mut ops = Vec::new();
@@ -146,7 +147,7 @@ async fn large_lease(pair: &Pair, keys: usize, in_a_row: usize, padding: &str) -
     pair.wait_same(Duration::from_secs(180)).await
 }
 
-/// The numbers of keys that the standby held, one after the other, since `from`.
+/// Returns the standby's key count at each revision since `from`, without consecutive duplicates.
 async fn counts_since(standby: &Client, from: i64) -> Result<Vec<i64>> {
     let mut counts = Vec::new();
     for revision in from..=revision_of(standby).await? {
@@ -177,7 +178,8 @@ async fn the_keys_of_a_large_lease_vanish_in_one_revision() -> Result<()> {
     Ok(())
 }
 
-/// Ends lease 9, half of whose keys no range can name together.
+/// Revokes lease 9, and asserts that its keys vanish in one revision. They alternate with unleased
+/// keys, so no range delete covers two of them.
 async fn ends_at_once(pair: &mut Pair, keys: i64, killed_after: Option<Duration>) -> Result<()> {
     let standby = pair.standby.client().await?;
     let before = revision_of(&standby).await?;
@@ -192,9 +194,9 @@ async fn ends_at_once(pair: &mut Pair, keys: i64, killed_after: Option<Duration>
     Ok(())
 }
 
-/// Long names, each among others that stay.
+/// The keys are long and alternate with unleased keys, so their deletes exceed one request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_keys_of_a_lease_that_fits_no_request_vanish_in_one_revision() -> Result<()> {
+async fn keys_of_a_lease_larger_than_one_request_vanish_in_one_revision() -> Result<()> {
     for (from, to) in cases(&[
         (Version::V3_5, Version::V3_7),
         (Version::V3_7, Version::V3_4),
@@ -209,7 +211,7 @@ async fn the_keys_of_a_lease_that_fits_no_request_vanish_in_one_revision() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn they_vanish_at_once_though_the_process_is_killed_meanwhile() -> Result<()> {
+async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result<()> {
     let mut rng = fastrand::Rng::with_seed(9);
     let mut pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
     for _ in 0..KILLS {
@@ -220,7 +222,7 @@ async fn they_vanish_at_once_though_the_process_is_killed_meanwhile() -> Result<
     Ok(())
 }
 
-/// etcd grants no lease less than one and a half election timeouts.
+/// etcd raises a lease's TTL to at least one and a half election timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
     let slow = ["--heartbeat-interval=500", "--election-timeout=5000"];
@@ -249,9 +251,9 @@ async fn a_ttl_that_the_primary_raised_is_learned() -> Result<()> {
     Ok(())
 }
 
-/// The longer TTL of the second grant is not the primary's minimum.
+/// The longer TTL of the second grant must not be mistaken for the primary's minimum TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_that_is_granted_again_raises_no_other_ttl() -> Result<()> {
+async fn regranted_lease_id_does_not_raise_other_ttls() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Version::V3_6, &[]).await?;
     pair.syncer.kill()?;
     grant(&pair.client, 1, 40).await?;
@@ -266,19 +268,19 @@ async fn an_id_that_is_granted_again_raises_no_other_ttl() -> Result<()> {
         .add_arg(format!("--primary-endpoints={endpoints}"));
     pair.syncer.respawn()?;
     wait_in_sync(&mut pair.syncer, &pair.primary).await?;
-    // The primary is asked about one lease a second.
+    // The instance queries the primary for one lease's TTL per second.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_same_leases(&pair.primary, &pair.standby).await
 }
 
-/// Grants, revokes and puts under a few ids, again and again.
+/// Sends random grants, revocations and puts for a few lease ids until `stop` is set.
 async fn churn(client: Client, number: i64, stop: Arc<AtomicBool>) -> Result<usize> {
     let mut rng = fastrand::Rng::with_seed(number.unsigned_abs());
     let mut done = 0;
     while !stop.load(Ordering::Relaxed) {
         let id = number * 10 + rng.i64(1..=4);
         let key = format!("c/{number}/{}", rng.u8(..6));
-        // Each may be refused, as the state of the id is none of its business.
+        // The requests ignore whether the lease exists, so any of them may fail.
         let _refused = match rng.u8(..4) {
             0 => grant(&client, id, TTL).await,
             1 => revoke(&client, id).await,
@@ -314,7 +316,7 @@ async fn churn_over_kills(from: Version, to: Version, seed: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_churn_over_kills() -> Result<()> {
+async fn lease_churn_is_replicated_across_kills() -> Result<()> {
     let pairs = [
         (Version::V3_7, Version::V3_5, 37),
         (Version::V3_4, Version::V3_6, 34),
@@ -342,7 +344,7 @@ async fn compaction(args: &[&str]) -> Result<(Pair, Client)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_is_carried_over() -> Result<()> {
+async fn compaction_is_replicated() -> Result<()> {
     let (mut pair, standby) = Box::pin(compaction(&[])).await?;
     let compacted = |status: &serde_json::Value| status["revision"]["standby_compact"].as_i64();
     let status = pair
@@ -355,14 +357,14 @@ async fn a_compaction_is_carried_over() -> Result<()> {
     ensure!(error.contains("compacted"), "{error}");
     let there = standby.kv_client().get("c/0", at(compacted)).await?;
     ensure!(there.kvs().len() == 1, "{there:?}");
-    // All but the last few revisions are gone.
+    // All but the last few revisions are compacted.
     let now = there.header().context("a header")?.revision();
     ensure!(now - compacted <= 5, "{compacted} of {now}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_is_left_out_if_told_to() -> Result<()> {
+async fn compaction_is_not_replicated_when_disabled() -> Result<()> {
     let (pair, standby) = Box::pin(compaction(&["--compaction", "none"])).await?;
     let status = pair.syncer.status().await?;
     ensure!(status["revision"]["standby_compact"] == 0, "{status}");

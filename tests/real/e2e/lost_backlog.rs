@@ -1,4 +1,5 @@
-//! The primary is lost while an aligned standby is behind, and the syncer or the promotion ends, too.
+//! Tests losing the primary while an aligned standby has a backlog, when the instance or the
+//! promotion is interrupted as well.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// Kills the primary early in the replay of so many requests; also returns its last revision.
+/// Kills the primary early in the replay of a backlog of `count` requests. Returns the standby, the
+/// instance and the primary's last revision.
 async fn lost(version: Version, cuts_log: bool, count: usize) -> Result<(Cluster, Syncer, i64)> {
     let (mut primary, standby, mut syncer) = Box::pin(away(version, cuts_log)).await?;
     let last = burst(&primary.client().await?, count).await?;
@@ -32,9 +34,9 @@ async fn lost(version: Version, cuts_log: bool, count: usize) -> Result<(Cluster
     Ok((standby, syncer, last))
 }
 
-/// They are further ahead than a promotion guesses without a backlog.
+/// Clients have seen revisions beyond the margin that a promotion assumes without a known backlog.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_told() -> Result<()> {
+async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
     let (standby, mut syncer, last) = Box::pin(lost(Version::V3_6, true, 7_000)).await?;
     syncer.kill()?;
     let done = report("promote", &standby, &["--yes"]).await?;
@@ -52,9 +54,9 @@ async fn clients_are_told() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_writes_the_backlog() -> Result<()> {
+async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     let (standby, mut syncer, last) = Box::pin(lost(Version::V3_5, false, 3_000)).await?;
-    // A heartbeat that was under way would show a living primary.
+    // Let any heartbeat in flight arrive: it would make the primary appear healthy.
     tokio::time::sleep(Duration::from_millis(500)).await;
     syncer.terminate()?;
     ensure!(syncer.wait_exit(SOON).await? == Some(0));
@@ -70,7 +72,7 @@ async fn a_stop_writes_the_backlog() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_keeps_the_snapshot() -> Result<()> {
+async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()> {
     for version in cases(&[Version::V3_7, Version::V3_6, Version::V3_5]) {
         let (standby, mut syncer, last) = Box::pin(lost(*version, true, 2_500)).await?;
         syncer.kill()?;
@@ -93,7 +95,7 @@ async fn a_restart_keeps_the_snapshot() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_attempt_knows_the_primary_that_the_first_has_seen() -> Result<()> {
+async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Result<()> {
     let (mut primary, standby, _syncer) = Box::pin(away(Version::V3_6, false)).await?;
     let last = burst(&primary.client().await?, 400).await?;
     let urls = primary.client_endpoints().join(",");
@@ -106,7 +108,7 @@ async fn a_second_attempt_knows_the_primary_that_the_first_has_seen() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_compaction_of_an_abandoned_promotion_is_announced() -> Result<()> {
+async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
     let (primary, standby, mut syncer) = Box::pin(away(Version::V3_6, false)).await?;
     drop(halfway("promote", &standby, &["--yes"], "compacted there").await?);
     let aborted = command("promote", &standby, &["--abort"]).await?;
@@ -126,7 +128,7 @@ async fn the_compaction_of_an_abandoned_promotion_is_announced() -> Result<()> {
     Ok(())
 }
 
-/// A process that still runs knows of the writes after the halt, too.
+/// A running instance also knows about the writes that followed the halt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
     for (is_running, lost) in [(false, "1 entry"), (true, "21 entries")] {

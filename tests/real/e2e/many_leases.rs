@@ -1,5 +1,5 @@
-//! Clients keep thousands of leases alive while they are moved: the time in which nobody can write
-//! does not depend on their number, and no key of a living client is lost.
+//! Tests moving clients that keep thousands of leases alive: the write outage must not depend on
+//! the number of leases, and no key of a running client may be lost.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,16 +15,16 @@ use tokio::sync::watch;
 
 use crate::harness::{Cluster, STREAM, Version, attach, eventually, report, standby, wait_phase};
 
-/// Leases, unless the environment says otherwise; `make soak` has 50,000.
+/// The number of leases, unless `ETCD_SYNCER_TEST_LEASES` is set. `make soak` uses 50,000.
 const LEASES: i64 = 2_000;
-/// Every tenth is as short; the others last up to an hour. Beside other tests 5 s can pass without
-/// a renewal.
+/// The TTL of every tenth lease; the others last up to an hour. The default run uses 10 s, because
+/// beside other tests 5 s can pass without a renewal.
 static SHORTEST: LazyLock<i64> =
     LazyLock::new(|| if count().ok() == Some(LEASES) { 10 } else { 5 });
 const LONGEST: i64 = 3_600;
 const WRITERS: usize = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Leases that are renewed by one request.
+/// The most leases that are renewed in one call.
 const AT_ONCE: usize = 2_000;
 
 fn count() -> Result<i64> {
@@ -41,12 +41,12 @@ fn ttl(id: i64) -> i64 {
     }
 }
 
-/// Grants the leases, and puts a key on each.
+/// Grants `count` leases and attaches one key to each.
 async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
     let mut etcd = standby(cluster.client_endpoints(), AuthSession::new(None));
     let client = cluster.client().await?;
     let mut leases: Vec<(LeaseId, i64)> = (1..=count).map(|id| (LeaseId(id), ttl(id))).collect();
-    // The short ones last, as nobody renews them yet.
+    // Grant the short leases last, as nothing renews them yet.
     leases.sort_by_key(|(_, ttl)| std::cmp::Reverse(*ttl));
     for part in leases.chunks(2_000) {
         for answer in etcd.grant(part).await {
@@ -64,8 +64,8 @@ async fn begin(cluster: &Cluster, count: i64) -> Result<()> {
     Ok(())
 }
 
-/// Renews each lease after a third of its time, as clients do, wherever they are now. If many are due,
-/// those come first that would end first.
+/// Renews each lease after a third of its TTL, as clients do, at the endpoints currently in
+/// `place`. If many are due, the ones that expire first are renewed first.
 async fn renew(mut place: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
     let at = |place: &mut watch::Receiver<Vec<String>>| -> Etcd {
         standby(place.borrow_and_update().clone(), AuthSession::new(None))
@@ -91,7 +91,7 @@ async fn renew(mut place: watch::Receiver<Vec<String>>, count: i64, stop: Arc<At
             for (lease, ttl) in due.iter().zip(ttls) {
                 match ttl {
                     Some(_) => ends.insert(lease.0, now + lasts(lease.0)),
-                    // A client that is told that its lease is gone gives it up for good.
+                    // A client never retries a lease that the server reports as expired.
                     None => ends.remove(&lease.0),
                 };
             }
@@ -126,11 +126,12 @@ async fn leased(cluster: &Cluster) -> Result<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
+async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     let count = count()?;
     let cluster = |version| Cluster::builder(version).no_fsync().start();
     let (primary, other) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
-    // The revisions that an aligned standby lacks under full load have their own price at a switch.
+    // Not aligned by default: under full load, catching up on revisions would add to the write
+    // outage.
     let revisions = std::env::var("ETCD_SYNCER_TEST_REVISIONS").unwrap_or("any".to_owned());
     let mut syncer = attach(&primary, &other, &[&format!("--revisions={revisions}")]).await?;
     begin(&primary, count).await?;
@@ -149,7 +150,7 @@ async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
 
     let urls = primary.client_endpoints().join(",");
     let done = report("switch", &other, &["--yes", "--primary-endpoints", &urls]).await?;
-    // What ran out before the freeze did so by itself.
+    // Leases that expired before the freeze are not the switchover's fault.
     let expected = leased(&primary).await?;
     ensure!(expected > count * 9 / 10, "{expected} of {count}");
     place.send_replace(other.client_endpoints());
@@ -180,7 +181,7 @@ async fn leases_of_living_clients_survive_a_switch_over() -> Result<()> {
     Ok(())
 }
 
-/// A proxy hides which member answers, and answers for all of them.
+/// grpc-proxy responds on behalf of all members, and hides which one served a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
     let cluster = |version| Cluster::builder(version).no_fsync().start();
@@ -197,7 +198,7 @@ async fn a_standby_is_promoted_through_a_proxy() -> Result<()> {
     let etcd = &other.binaries()?.etcd;
     let _proxy = tokio::process::Command::new(etcd)
         .args(["grpc-proxy", "start", "--listen-addr", &port.to_string()])
-        // It connects to itself there, and ends after 5 s if it cannot.
+        // The proxy connects to its own advertised URL, and exits after 5 s if it cannot.
         .args(["--advertise-client-url", &port.to_string()])
         .args(["--endpoints", &other.client_endpoints().join(",")])
         .stdout(std::process::Stdio::null())

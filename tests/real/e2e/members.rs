@@ -1,4 +1,5 @@
-//! Members of the primary restart, fail and are replaced, while the configuration stays.
+//! Tests that replication continues with an unchanged configuration while members of the primary
+//! restart, fail and are replaced.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(45);
 
-/// Versions differ in how they apply a new user, and the member cannot say which one it started.
+/// etcd versions differ in how they apply a new user, and the dead member cannot report which
+/// version it restarted with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();
@@ -34,7 +36,7 @@ async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_learner_finds_a_primary_whose_members_were_all_replaced() -> Result<()> {
+async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();
     let primary = cluster().secured(Login::Certificates);
     let primary = primary.extra_args(["--strict-reconfig-check=false"]);
@@ -46,7 +48,7 @@ async fn a_restarted_learner_finds_a_primary_whose_members_were_all_replaced() -
     let new = primary.add_member().await?;
     primary.move_leader(new).await?;
     primary.remove_member(primary.member_id(0)?).await?;
-    // As a pod that is scheduled to another node.
+    // Simulate a pod that is rescheduled to another node.
     syncer.kill()?;
     std::fs::remove_dir_all(syncer.data_dir())?;
     syncer.respawn()?;
@@ -95,7 +97,7 @@ async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()
     Ok(())
 }
 
-/// Without a URL of its own to advertise, grpc-proxy passes the cluster's member list on.
+/// If grpc-proxy has no URL to advertise, it returns the cluster's own member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();

@@ -1,4 +1,6 @@
-//! The whole program between real etcd clusters.
+//! End-to-end tests, which run the etcd-syncer binary between real etcd clusters. Each module
+//! covers one command, feature or kind of failure. `watch`, `zookeeper` and `replay` cover the
+//! sources other than raft, and `bad_input` covers misconfiguration.
 
 mod aligned;
 mod attach;

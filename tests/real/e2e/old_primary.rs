@@ -1,4 +1,5 @@
-//! After a move, `run` outlives the command and keeps the old primary from misleading clients.
+//! Tests how `run` guards the old primary after a switchover or failover: it keeps the cluster
+//! frozen, reports a split brain, and renews the leases of clients that have not moved.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +15,12 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(30);
 const STAY: &str = "--after-promotion=stay";
 
-/// Two clusters with TLS and auth, and a stream that is in sync.
+/// Two clusters with TLS and auth, and an instance that is in sync.
 pub(super) struct Pair {
     pub(super) primary: Cluster,
     pub(super) standby: Cluster,
     pub(super) syncer: Syncer,
-    /// The options that lead a command to the primary.
+    /// The options with which a command connects to the primary.
     pub(super) primary_args: Vec<String>,
 }
 
@@ -71,14 +72,14 @@ impl Pair {
         Ok(())
     }
 
-    /// Runs `switch --back`, with the two clusters exchanged.
+    /// Runs `switch --back`, with the roles of the two clusters swapped.
     async fn switch_back(&self) -> Result<()> {
         let directory = tempfile::tempdir()?;
         let directory = format!("--dir={}", directory.path().display());
         let new = primary_args(&self.standby)?;
         let mut args = vec!["--back", "--yes", &directory];
         args.extend(new.iter().map(String::as_str));
-        // The promotion has removed the user that etcd-syncer's certificate names.
+        // The promotion has removed the user in etcd-syncer's certificate, so connect as root.
         let root = self.standby.security().expect("secured").issue("root")?;
         let files = [("cert", root.cert), ("key", root.key)];
         let files = files.map(|(name, file)| format!("--primary-{name}={}", file.display()));
@@ -113,7 +114,7 @@ async fn has_key(client: &mut Client, key: &str) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_whose_holder_stays_on_the_frozen_primary_has_one_holder() -> Result<()> {
+async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Result<()> {
     on(&[Version::V3_6], async |version| {
         let mut pair = Pair::start(version, Source::Raft, &[]).await?;
         let mut old = pair.primary.client().await?;
@@ -181,7 +182,7 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
         pair.wait_guard("frozen", 1).await?;
         pair.assert_frozen().await?;
 
-        // A restarted instance takes up the guard, also without the stream's former user.
+        // A restarted instance resumes guarding, even though the stream's former user is gone.
         pair.syncer.kill()?;
         clear_alarms(&old, &both).await?;
         let repeated = command("switch", &pair.standby, &pair.args(&[])).await?;
@@ -235,7 +236,7 @@ async fn a_lost_primary_that_returns_is_reported_and_frozen_only_on_request() ->
     .await
 }
 
-/// A DNS name or a load balancer of the old primary leads to the new one after the move.
+/// After the move, the old primary's DNS name or load balancer may point to the new primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_guard_never_freezes_another_cluster() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Source::Raft, &[STAY]).await?;
@@ -263,7 +264,8 @@ async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
     wait_in_sync(&mut pair.syncer, &pair.primary).await?;
     wait_same_keys_and_values(&pair.primary, &pair.standby, SOON).await?;
 
-    // In a container the command, with its hook, would die with `run`.
+    // `run` must outlive the hook: in a container, the command and its hook would be killed when
+    // `run` exits.
     pair.primary.kill(0)?;
     let pid = pair.syncer.pid();
     let hook = format!("--on-open=sleep 6; grep -q 'State:.[RSD]' /proc/{pid}/status");

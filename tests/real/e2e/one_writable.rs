@@ -1,4 +1,5 @@
-//! Whatever several operators do at the same time: clients write to one of the clusters, not to both.
+//! Tests that concurrent `switch`, `promote` and `--abort` commands never leave both clusters
+//! writable (split brain).
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ impl World {
         })
     }
 
-    /// Whether clients can write to the primary, and may write to the standby.
+    /// Returns whether the primary accepts writes, and whether the standby is open for clients.
     async fn takes_writes(&self) -> Result<[bool; 2]> {
         let mut standby = self.standby.client().await?;
         let stored = standby.get(reserved::checkpoint_key(STREAM), None).await?;
@@ -56,7 +57,7 @@ impl World {
         Ok([written.is_ok(), is_open])
     }
 
-    /// After a promotion that was taken back the stream goes on.
+    /// Aborts the promotion, and asserts that replication resumes.
     async fn goes_on(&mut self) -> Result<()> {
         let abort = command("promote", &self.standby, &["--abort", &self.urls]).await?;
         ensure!(abort.status.success(), "{abort:?}");
@@ -67,7 +68,7 @@ impl World {
     }
 }
 
-/// Clears whatever freezes it.
+/// Clears all alarms, which unfreezes the cluster.
 async fn thaw(client: &Client) -> Result<()> {
     let mut maintenance = client.maintenance_client();
     let raised = maintenance
@@ -82,9 +83,10 @@ async fn thaw(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// One operator switches, and another one sees a primary that takes no writes.
+/// During one operator's switchover, a second operator sees the frozen primary and promotes the
+/// standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switch_that_was_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Result<()> {
+async fn switchover_overtaken_by_a_promotion_leaves_the_primary_frozen() -> Result<()> {
     let world = World::start().await?;
     let args = ["--yes", &world.urls];
     let switching = halfway("switch", &world.standby, &args, "froze the primary").await?;
@@ -96,9 +98,9 @@ async fn a_switch_that_was_overtaken_by_a_promotion_leaves_the_primary_frozen() 
     Ok(())
 }
 
-/// What a promotion has seen of the primary is not so any more.
+/// The primary is unfrozen after the promotion has found it frozen.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_is_not_opened_beside_a_primary_that_came_back() -> Result<()> {
+async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     let mut world = World::start().await?;
     let args = ["--yes", &world.urls];
     let switching = halfway("switch", &world.standby, &args, "froze the primary").await?;
@@ -116,7 +118,7 @@ async fn a_standby_is_not_opened_beside_a_primary_that_came_back() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_standby_keeps_no_primary_frozen() -> Result<()> {
+async fn abort_unfreezes_the_primary_even_if_the_standby_is_full() -> Result<()> {
     let world = World::start().await?;
     let args = ["--yes", &world.urls];
     drop(halfway("switch", &world.standby, &args, "froze the primary").await?);
@@ -131,9 +133,9 @@ async fn a_full_standby_keeps_no_primary_frozen() -> Result<()> {
     Ok(())
 }
 
-/// Somebody takes the switch-over back who has looked at the standby before it was fenced.
+/// The test acts as a `switch --abort` that inspected the standby before it was fenced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switch_waits_for_whoever_takes_it_back() -> Result<()> {
+async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> {
     let mut world = World::start().await?;
     let args = ["--yes", &world.urls];
     let mut standby = world.standby.client().await?;

@@ -1,4 +1,4 @@
-//! Ordered writes through the standby's peer port, and the fallback to its client API.
+//! Tests ordered writes through the standby's peer port, and the fallback to its client API.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn proposed(status: &Value) -> u64 {
     status["ordered_writes"]["proposed"].as_u64().unwrap_or(0)
 }
 
-/// Leaves a backlog, so that chains are written however fast the machine is.
+/// Builds a backlog, so that transactions are chained however fast the machine is.
 async fn backlog(primary: &Cluster, syncer: &mut Syncer) -> Result<i64> {
     syncer.pause()?;
     let last = burst(&primary.client().await?, BURST).await?;
@@ -36,7 +36,7 @@ async fn assert_same_history(primary: &Cluster, standby: &Cluster, from: i64) ->
     Ok(())
 }
 
-/// Writes backlogs until one goes through the peer port.
+/// Builds backlogs until one is written through the peer port.
 async fn wait_proposals(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
     let before = proposed(&syncer.status().await?);
     for _ in 0..10 {
@@ -56,9 +56,10 @@ async fn status_text(syncer: &Syncer) -> Result<String> {
     Ok(Vec::from_iter(text.split_whitespace()).join(" "))
 }
 
-/// The URLs are those of relays, so they differ from the advertised ones.
+/// The instance connects through relays, so its peer URLs differ from the ones the standby
+/// advertises.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_survives_a_cut_port_and_a_moved_and_killed_leader() -> Result<()> {
+async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Result<()> {
     for (version, login) in cases(&[
         (Version::V3_6, Login::Passwords),
         (Version::V3_4, Login::Certificates),
@@ -165,7 +166,7 @@ async fn the_watch_source_uses_the_peer_port() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_proposed_to_the_primary_if_its_peer_url_is_given_by_mistake() -> Result<()> {
+async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_5).no_fsync().start();
     let (primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[&primary.ordered_args()?[0]]).await?;
@@ -180,7 +181,7 @@ async fn nothing_is_proposed_to_the_primary_if_its_peer_url_is_given_by_mistake(
     backlog(&primary, &mut syncer).await?;
     let status = wait_in_sync(&mut syncer, &primary).await?;
     let entries = primary.status(0).await?.raft_index() - before;
-    // A new cluster also logs its version.
+    // The margin allows for other entries: a new cluster also logs its cluster version.
     ensure!(
         entries < BURST as u64 + 5 && proposed(&status) == 0,
         "{entries}: {status}"
@@ -188,7 +189,7 @@ async fn nothing_is_proposed_to_the_primary_if_its_peer_url_is_given_by_mistake(
     Ok(())
 }
 
-/// The promotion removes the user of the certificate, and continues as one with a password.
+/// The promotion removes the certificate's user, and continues as a user with a password.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()> {
     let cluster = || {

@@ -1,4 +1,5 @@
-//! What the primary needs of the program's peer port, whatever becomes of the standby or the network.
+//! Tests that etcd-syncer's peer port keeps serving the primary when the standby or the network
+//! fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +16,15 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// The version of the cluster rises when every member says that it runs the new release.
+/// etcd raises the cluster version only when every member, including learners, reports the new
+/// version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_ends_while_the_standby_is_down() -> Result<()> {
+async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     standby.kill(0)?;
-    // One that follows keeps its port open anyway.
+    // Restart the instance: one that is already replicating keeps its peer port open anyway.
     syncer.respawn()?;
     wait_phase(&mut syncer, "contacting").await?;
     primary.restart_as(0, Version::V3_6).await?;
@@ -41,7 +43,8 @@ async fn an_upgrade_ends_while_the_standby_is_down() -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, SOON).await
 }
 
-/// Carries bytes until connections are forgotten: then nothing goes back on those that there are.
+/// Proxies connections to `to`. Once `forgets` is set, drops the responses on existing connections;
+/// new connections work.
 async fn carry(listener: TcpListener, to: String, forgets: Arc<AtomicBool>) -> Result<()> {
     loop {
         let (member, _) = listener.accept().await?;
@@ -72,7 +75,7 @@ async fn pump(
         let count = from.read(&mut bytes).await?;
         if is_lost.load(Ordering::Relaxed) {
             if count == 0 {
-                // The end does not arrive either.
+                // The close is dropped as well.
                 std::future::pending::<()>().await;
             }
             continue;
@@ -84,9 +87,9 @@ async fn pump(
     }
 }
 
-/// A firewall was restarted, and drops what the program sends on connections from before.
+/// Simulates a restarted firewall, which drops what etcd-syncer sends on existing connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_loses_our_answers_is_given_up() -> Result<()> {
+async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -99,7 +102,7 @@ async fn a_connection_that_loses_our_answers_is_given_up() -> Result<()> {
     primary.client().await?.put("first", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
     forgets.store(true, Ordering::Relaxed);
-    // More than a leader sends ahead.
+    // More entries than a leader sends without an acknowledgement.
     let mut client = primary.client().await?;
     for number in 0..700 {
         client.put(format!("{number}"), "", None).await?;

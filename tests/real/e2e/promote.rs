@@ -1,4 +1,4 @@
-//! The primary is lost, and the standby takes its clients.
+//! Tests failover with `promote` after the primary is lost, and its rehearsal with `drill`.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const SOON: Duration = Duration::from_secs(30);
 const LEASE: i64 = 77;
 const LEASE_TTL: i64 = 300;
 
-/// What the clients of a primary have made before it is lost; the last revision they saw.
+/// Writes a lease, keys, a role and a user to the primary. Returns the last revision that clients
+/// saw.
 pub(super) async fn work(client: &Client) -> Result<i64> {
     let mut client = client.clone();
     let options = LeaseGrantOptions::new().with_id(LEASE);
@@ -33,7 +34,7 @@ pub(super) async fn work(client: &Client) -> Result<i64> {
     Ok(put.header().context("a header")?.revision())
 }
 
-/// Clients find everything as they left it.
+/// Asserts that the lease, keys and user from `work` are usable on the promoted standby.
 pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     let mut client = standby.client().await?;
     let options = LeaseTimeToLiveOptions::new().with_keys();
@@ -43,7 +44,7 @@ pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
     ensure!(lease.keys() == [b"held"], "{lease:?}");
     client.put("after", "", None).await?;
 
-    // A watch that goes on from the primary's last revision is told that it must begin anew.
+    // A watch that resumes from the primary's last revision must be cancelled as compacted.
     let options = WatchOptions::new().with_start_revision(seen + 1);
     let mut watch = client.watch("last", Some(options)).await?;
     let told = loop {
@@ -78,11 +79,11 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));
     let (mut primary, standby) = clusters?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
-    // With auth, another member may be behind with what was just changed, and refuse.
+    // Use one member: with auth, another member may lag behind a change and reject the request.
     let seen = work(&primary.client_of(0).await?).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
 
-    // A rehearsal finds the same, and changes nothing.
+    // A drill must report the same result, without modifying the standby.
     let programs = standby.binaries()?.etcd.parent().context("a folder")?;
     let programs = programs.to_str().context("a path")?;
     let theirs = async || -> Result<Keys> {
@@ -120,7 +121,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         "{said}"
     );
 
-    // Of two operators at the same moment one does it, and the other is told.
+    // Of two concurrent promotions, one succeeds and the other reports the conflict.
     let (one, other) = tokio::join!(
         report("promote", &standby, &asked),
         report("promote", &standby, &asked)
@@ -132,13 +133,13 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         let said = format!("{told:#}");
         ensure!(said.contains("somebody else"), "{said}");
     }
-    // Who came much later finds it done, and says less of how.
+    // If one command started much later, it finds the promotion complete and reports fewer steps.
     let steps = format!("{:?}", [&one, &other]);
     let done = one.or(other)?;
     ensure!(done["revision"].as_i64() == Some(seen), "{done}");
     ensure!(done["leases"]["keys"] == 1, "{done}");
-    // The first revisions of an empty primary cost the standby more of its own: then the lock has
-    // another create revision, and its holder must be told.
+    // On an empty primary, the first checkpoints can put the standby ahead. The lock key then has a
+    // different create revision, and its holder must be notified.
     let has_strayed = steps.contains("another create revision: 1");
     let clients = if has_strayed { "ahead" } else { "beyond" };
     ensure!(done["clients"] == clients, "{done}");
@@ -148,7 +149,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     );
     check_clients(&standby, seen).await?;
 
-    // Whoever replicated writes no more: its user is gone, and it says why.
+    // The instance stops writing, as its user was removed, and logs the reason.
     let code = syncer.wait_exit(SOON).await?;
     let log = syncer.log()?;
     ensure!(
@@ -156,7 +157,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
         "{code:?}: {log}"
     );
 
-    // A second run finds it done, and disturbs nobody.
+    // Repeating the command finds the promotion complete, and does not affect clients.
     let again = report("promote", &standby, &["--yes"]).await?;
     ensure!(again["revision"].as_i64() == Some(seen), "{again}");
     ensure!(again["clients"] == clients, "{again}");
@@ -165,9 +166,9 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     Ok(())
 }
 
-/// The first endpoint that the commands are given is that of a member that is down.
+/// The first endpoint that the commands get belongs to a member that is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_without_one_of_its_members_takes_over() -> Result<()> {
+async fn standby_with_a_member_down_is_promoted() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync().start();
     let standby = Cluster::builder(Version::V3_6).members(3).no_fsync();
     let (mut primary, mut standby) = tokio::try_join!(primary, standby.start())?;
@@ -189,10 +190,10 @@ async fn a_standby_without_one_of_its_members_takes_over() -> Result<()> {
     Ok(())
 }
 
-/// A standby without auth gets it with the promotion, and we have no login there; another one lets
-/// us in by a certificate.
+/// Covers a standby on which only the promotion enables auth, so that etcd-syncer has no login
+/// there, and a standby that authenticates etcd-syncer by certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rehearsal_needs_no_password() -> Result<()> {
+async fn drill_needs_no_password() -> Result<()> {
     for login in [None, Some(Login::Certificates)] {
         let builder = || Cluster::builder(Version::V3_6).no_fsync();
         let primary = builder().secured(Login::Passwords).start();

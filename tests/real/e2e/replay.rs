@@ -1,5 +1,6 @@
-//! What is on the disks of a primary that is gone, in its snapshots and captured logs comes to the
-//! standby, up to the last entry that counts and no further.
+//! Tests `replay`, which applies a lost primary's data directories, saved snapshots or captured
+//! logs to the standby, up to the last committed entry. This file has the shared helpers; each
+//! submodule covers one kind of input or option.
 
 mod between;
 mod captured;
@@ -18,17 +19,17 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, META_PREFIX, command, read_keys, report};
 
-/// Runs `replay` into `standby` to its end.
+/// Runs `replay --json` into `standby`, and returns its output.
 async fn replay(standby: &Cluster, args: &[&str]) -> Result<Output> {
     command("replay", standby, &[args, &["--json"]].concat()).await
 }
 
-/// Runs `replay` into `standby`, which must succeed; its report.
+/// Runs `replay` into `standby`, requires success, and returns the report.
 pub(crate) async fn replayed(standby: &Cluster, args: &[&str]) -> Result<Value> {
     report("replay", standby, args).await
 }
 
-/// The same, which must end with `code`, say all of `words` and leave the standby as it was.
+/// Asserts that `replay` exits with `code`, prints all of `words`, and does not modify the standby.
 async fn refused(standby: &Cluster, args: &[&str], code: i32, words: &[&str]) -> Result<()> {
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
@@ -46,7 +47,7 @@ fn path(path: &Path) -> Result<&str> {
     path.to_str().context("a path")
 }
 
-/// The standby's keys that are not our own.
+/// The standby's keys, without etcd-syncer's metadata.
 async fn keys(standby: &Cluster) -> Result<Vec<String>> {
     let (_, keys) = read_keys(&standby.client().await?).await?;
     let keys = keys

@@ -1,4 +1,4 @@
-//! Two replicas of one stream: one writes, the other takes over.
+//! Tests two instances of one stream: the active one writes, and the passive one takes over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ async fn secured(version: Version) -> Result<Cluster> {
     cluster.secured(Login::Certificates).start().await
 }
 
-/// The other one writes within this time.
+/// Asserts that `syncer` becomes active and writes a batch before the timeout.
 async fn takes_over(syncer: &mut Syncer, within: Duration) -> Result<()> {
     let started = Instant::now();
     let streams = syncer.wait_status("it writes", within, |status| {
@@ -44,7 +44,7 @@ async fn takes_over(syncer: &mut Syncer, within: Duration) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_writes_and_the_other_takes_over() -> Result<()> {
+async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     let primary = secured(Version::V3_5).await?;
     let standby = secured(Version::V3_6).await?;
     let args = ["--history=keep", "--lock-ttl=2s"];
@@ -98,10 +98,10 @@ async fn one_writes_and_the_other_takes_over() -> Result<()> {
     Ok(())
 }
 
-/// On a standby with the primary's revisions the new holder writes nothing before the first entry, so
-/// the checkpoint still names the old one.
+/// On an aligned standby, the new lock holder writes nothing until the next entry arrives, so the
+/// checkpoint still records the previous holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_holder_is_not_waited_for_and_does_not_take_the_lock_back() -> Result<()> {
+async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<()> {
     let primary = secured(Version::V3_6).await?;
     let standby = secured(Version::V3_7).await?;
     let args = ["--history=keep", "--lock-ttl=60s"];
@@ -112,7 +112,7 @@ async fn a_dead_holder_is_not_waited_for_and_does_not_take_the_lock_back() -> Re
     wait_phase(&mut two, "streaming").await?;
     one.respawn()?;
     wait_phase(&mut one, "waiting").await?;
-    // Longer than it takes to find out that nobody has the lock.
+    // Longer than an instance needs to conclude that the lock has no holder.
     tokio::time::sleep(Duration::from_secs(2)).await;
     primary.client().await?.put("second", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
@@ -121,16 +121,16 @@ async fn a_dead_holder_is_not_waited_for_and_does_not_take_the_lock_back() -> Re
         ensure!(replica.status().await?["phase"] == phase, "{log}");
         ensure!(log.matches("the lock is ours").count() == turns, "{log}");
     }
-    // Alone it goes on without waiting for the lock that it had.
+    // A lone instance resumes without waiting for its own previous lock to expire.
     one.kill()?;
     two.kill()?;
     two.respawn()?;
     wait_phase(&mut two, "streaming").await
 }
 
-/// The first one gets the lock, and the primary does not know it.
+/// The first instance acquires the lock, but its peer URL is not registered with the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cannot_write_lets_the_other_one() -> Result<()> {
+async fn instance_that_cannot_join_hands_over_the_lock() -> Result<()> {
     let primary = secured(Version::V3_7).await?;
     let mut standby = secured(Version::V3_4).await?;
     let builder = || Syncer::builder(&primary, &standby);
@@ -155,7 +155,7 @@ async fn who_cannot_write_lets_the_other_one() -> Result<()> {
     })
     .await?;
 
-    // Nobody writes while the standby is away, and one does afterwards.
+    // No instance writes while the standby is unresponsive, and one resumes afterwards.
     standby.pause(0)?;
     primary.client().await?.put("late", "", None).await?;
     eventually("the lock is lost", SOON, async || {
@@ -168,7 +168,7 @@ async fn who_cannot_write_lets_the_other_one() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promotion_ends_both() -> Result<()> {
+async fn both_instances_exit_after_a_promotion() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     let [mut one, mut two] = attach_pair(&primary, &standby, &[]).await?;

@@ -1,5 +1,5 @@
-//! A primary that is restored from a backup in place keeps its URLs and its cluster id, and has
-//! another history. Nothing of that may be applied to what the standby holds.
+//! Tests a primary that is restored from a backup in place. It keeps its URLs and cluster id but
+//! has a different history, whose entries must never be applied on top of the standby's data.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::harness::{
     Cluster, Observer, Syncer, Version, attach, paste, wait_same_keys_and_values,
 };
 
-/// A removal that only lists of members tell counts after ten seconds.
+/// Generous, because a removal that shows only in member lists is trusted after ten seconds.
 const SOON: Duration = Duration::from_secs(60);
 
-/// How far a history goes: restarts raise the term, puts make the log longer.
+/// The length of a history: each restart raises the raft term, and each put extends the log.
 struct Course {
     restarts: usize,
     puts: usize,
@@ -30,9 +30,10 @@ async fn run(primary: &mut Cluster, name: &str, course: &Course) -> Result<()> {
     Ok(())
 }
 
-/// `lost`: what happens after the backup; `new`: after the restore, until the learner is added.
+/// `lost` is the history after the backup, and `new` the history between the restore and adding the
+/// learner. `copies` sets `--on-new-history=copy`.
 async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> Result<()> {
-    // Each of several members answers for itself.
+    // One case has several members, each of which responds separately.
     let members = if version == Version::V3_4 { 3 } else { 1 };
     let primary = Cluster::builder(version).members(members).no_fsync();
     let mut primary = primary.start().await?;
@@ -95,7 +96,7 @@ async fn restored(version: Version, copies: bool, lost: Course, new: Course) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_primary_of_lower_term_and_shorter_log_halts_it() -> Result<()> {
+async fn restored_primary_with_lower_term_and_shorter_log_is_refused() -> Result<()> {
     let (lost, new) = (
         Course {
             restarts: 2,
@@ -139,9 +140,10 @@ async fn a_restored_primary_of_higher_term_is_copied() -> Result<()> {
     Box::pin(restored(Version::V3_4, true, lost, new)).await
 }
 
-/// Files that are put back hold the learner, too: only the leader's log shows that it is another one.
+/// A restored data directory still lists the learner, so only the leader's log reveals the new
+/// history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_whose_old_files_were_put_back_halts_it() -> Result<()> {
+async fn halts_when_the_primary_data_directory_is_rolled_back() -> Result<()> {
     tokio::try_join!(
         files_put_back(0, "ends at index"),
         files_put_back(2, "has term")
@@ -171,18 +173,20 @@ async fn files_put_back(restarts: usize, evidence: &str) -> Result<()> {
     let held = standby.client().await?.get("lost/0", None).await?;
     ensure!(held.kvs().len() == 1, "the standby did not stay as it was");
 
-    // Told to copy, it begins with a snapshot or the whole log.
+    // With `--on-new-history=copy`, the instance starts again from a snapshot or from the whole
+    // log.
     syncer.respawn_with(["--on-new-history=copy"])?;
     let same = wait_same_keys_and_values(&primary, &standby, SOON).await;
     same.with_context(|| syncer.log().unwrap_or_default())
 }
 
-/// As a failed upgrade does, and whoever goes back to a backup of files: the new history has the terms
-/// of the old one, and soon is longer.
+/// After a failed upgrade or a restore of data directories, the new history reuses the raft terms
+/// of the old one, and soon grows longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_wrote_on_since_its_files_were_put_back_halts_it() -> Result<()> {
+async fn halts_when_a_rolled_back_primary_has_accepted_new_writes() -> Result<()> {
     let entry = "has another entry of term";
-    // It no longer has the entries that would show it.
+    // In this case the leader has compacted the entries that differ, so only its snapshot shows the
+    // change.
     let snapshot = "the snapshot differs in \"lost/0\" as written at revision";
     tokio::try_join!(
         written_on(Version::V3_6, false, 40, entry),
@@ -220,7 +224,7 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
     primary.stop(0).await?;
     primary.put_back(0, &copy)?;
     primary.restart(0).await?;
-    // The same keys at the same revisions: only the values tell.
+    // The same keys at the same revisions: only the values differ.
     for put in 0..5 {
         let mut client = primary.client().await?;
         client.put(format!("lost/{put}"), "again", None).await?;
@@ -235,7 +239,7 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
     ensure!(reason.contains(evidence), "{reason}");
     observer.finish().await?;
 
-    // Neither the next process nor another replica goes on by itself.
+    // Neither a restarted instance nor a second one may resume without manual intervention.
     syncer.respawn()?;
     let code = syncer.wait_exit(SOON).await?;
     ensure!(code == Some(15), "{code:?}: {}", syncer.log()?);
@@ -245,9 +249,9 @@ async fn written_on(version: Version, is_away: bool, puts: usize, evidence: &str
     Ok(())
 }
 
-/// Whoever removes the learner and adds it again has changed nothing of the history.
+/// Removing the learner and adding it again does not change the primary's history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_that_is_added_again_goes_on() -> Result<()> {
+async fn learner_that_is_added_again_resumes_without_a_snapshot() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_7).no_fsync().start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

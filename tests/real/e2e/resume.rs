@@ -1,4 +1,5 @@
-//! A process that ends at any moment is followed by one that goes on exactly where it was.
+//! Tests that an instance that is killed at any moment resumes from its checkpoint, and applies
+//! each change exactly once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use crate::harness::{
     Cluster, Login, Version, assert_same_keys_and_values, attach, cases, wait_same_keys_and_values,
 };
 
-/// How often the process is killed, unless the environment says otherwise.
+/// How many times the instance is killed, unless `ETCD_SYNCER_TEST_KILLS` is set.
 const KILLS: usize = 8;
 const KEYS: usize = 60;
 const CLIENTS: usize = 4;
 
-/// Puts, deletes, ranges, transactions, leases: every value is written once only.
+/// Sends puts, deletes, range deletes, transactions and leased puts. Each request has a unique
+/// value.
 async fn work(mut client: Client, number: usize, stop: Arc<AtomicBool>) -> Result<usize> {
     let mut rng = fastrand::Rng::with_seed(number as u64);
     let mut done = 0;
@@ -55,7 +57,7 @@ async fn work(mut client: Client, number: usize, stop: Arc<AtomicBool>) -> Resul
 
 type Histories = BTreeMap<Vec<u8>, Vec<Option<Vec<u8>>>>;
 
-/// Everything that ever happened to each key below `k/`, in order.
+/// Returns the events of each key under `k/`, in order.
 async fn histories(cluster: &Cluster) -> Result<Histories> {
     let mut client = cluster.client().await?;
     let end = client.put("k-end", "", None).await?;
@@ -89,7 +91,7 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
     let kills = kills.ok().map_or(Ok(KILLS), |kills| kills.parse())?;
     println!("{from:?} -> {to:?}: seed {seed}, {kills} kills");
     let mut rng = fastrand::Rng::with_seed(seed);
-    // The whole log stays, so each process can go on by it, however long it takes to start.
+    // The primary keeps its whole log, so no restart needs a snapshot, however long it takes.
     let primary = Cluster::builder(from)
         .no_fsync()
         .secured(Login::Certificates)
@@ -165,7 +167,7 @@ async fn killed(from: Version, to: Version, seed: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_state_comes_once_over_kills() -> Result<()> {
+async fn each_change_is_applied_exactly_once_across_kills() -> Result<()> {
     let pairs = [
         (Version::V3_5, Version::V3_7, 5),
         (Version::V3_4, Version::V3_6, 4),

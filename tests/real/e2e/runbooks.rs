@@ -1,5 +1,5 @@
-//! The runbooks, word for word: each of their commands is run as it is written, at a terminal, between
-//! clusters with TLS and auth and two replicas of the program.
+//! Runs each command of the failover and switchover runbooks verbatim in a terminal, against
+//! clusters with TLS and auth and two instances of etcd-syncer.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// A runbook, and somebody who follows it.
+/// An operator who follows a runbook.
 struct Operator {
     terminal: Terminal,
-    /// What is still to be done.
+    /// The runbook's commands that have not been run yet.
     commands: Vec<String>,
 }
 
-/// The commands that a page shows, without their indentation.
+/// Returns the `sh` code blocks of a runbook, without their indentation.
 fn commands(page: &str) -> Result<Vec<String>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/runbooks");
     let text = std::fs::read_to_string(path.join(page))?;
@@ -38,7 +38,8 @@ fn commands(page: &str) -> Result<Vec<String>> {
 }
 
 impl Operator {
-    /// Whoever follows this page on the host of a syncer.
+    /// Sets up a terminal and a configuration file as on etcd-syncer's host, and loads the runbook
+    /// `page`.
     fn new(page: &str, primary: &Cluster, standby: &Cluster) -> Result<Self> {
         let mut terminal = Terminal::new(standby.binaries()?)?;
         let password = terminal.folder().join("password");
@@ -67,7 +68,7 @@ impl Operator {
         })
     }
 
-    /// Runs one of the commands as it stands there, and says yes if asked; what it printed.
+    /// Runs one of the runbook's commands verbatim, confirms its prompt, and returns its output.
     async fn run(&mut self, command: &str) -> Result<String> {
         let place = self.commands.iter().position(|one| one == command);
         let place = place.with_context(|| format!("{command:?} is not in {:?}", self.commands))?;
@@ -91,7 +92,7 @@ async fn start() -> Result<(Cluster, Cluster, [Syncer; 2], i64)> {
     let clusters = tokio::try_join!(cluster(Version::V3_5, 3), cluster(Version::V3_6, 1));
     let (primary, standby) = clusters?;
     let syncers = attach_pair(&primary, &standby, &[]).await?;
-    // Up to 3.5 another member may not know the token of a login yet.
+    // Use one member: up to 3.5, another member may not know the login's token yet.
     let seen = work(&primary.client_of(0).await?).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
     Ok((primary, standby, syncers, seen))

@@ -1,5 +1,5 @@
-//! A part of the primary's keys, under other names, in a standby that has keys of its own: by the
-//! log, by snapshots, and over again from nothing.
+//! Tests streams with included, excluded and rewritten prefixes, on a standby that has other keys
+//! too: replicating from the log, installing snapshots, and rebuilding after damage to the ledger.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const SCOPE: [&str; 4] = [
     "--rewrite-prefix=work/=copy/",
     "--rewrite-prefix=work/05/=five/",
 ];
-/// Keys of the standby that are none of the stream's, most of them beside its own.
+/// Keys of the standby that are outside the stream's scope, most of them adjacent to its prefixes.
 const STRANGERS: [&str; 9] = [
     "apart/1",
     "aside.",
@@ -37,7 +37,8 @@ const STRANGERS: [&str; 9] = [
 ];
 const META: &[u8] = b"-etcd-syncer-meta-/";
 
-/// The rule, for one key.
+/// Maps a primary key to its standby key, or to `None` if it is out of scope. An independent
+/// implementation of `SCOPE`.
 fn renamed(key: &[u8]) -> Option<Vec<u8>> {
     if key.starts_with(b"aside/") {
         return (!key.starts_with(b"aside/x/")).then(|| key.to_vec());
@@ -57,7 +58,7 @@ async fn expected(primary: &Cluster) -> Result<(i64, Values)> {
     Ok((revision, keys.iter().filter_map(named).collect()))
 }
 
-/// Puts the keys that the stream must never touch, and returns them as they are.
+/// Puts the keys that the stream must never modify, and returns their state.
 async fn put_strangers(standby: &Cluster) -> Result<Keys> {
     let mut client = standby.client().await?;
     for key in STRANGERS {
@@ -66,7 +67,7 @@ async fn put_strangers(standby: &Cluster) -> Result<Keys> {
     Ok(read_keys(&client).await?.1)
 }
 
-/// The standby holds what is in scope, the strangers as they were, and nothing else.
+/// Asserts that the standby contains exactly the keys in scope and the unmodified `strangers`.
 async fn assert_follows(primary: &Cluster, standby: &Cluster, strangers: &Keys) -> Result<i64> {
     let (revision, expected) = expected(primary).await?;
     let (_, mut keys) = read_keys(&standby.client().await?).await?;
@@ -97,7 +98,7 @@ async fn assert_follows(primary: &Cluster, standby: &Cluster, strangers: &Keys) 
     Ok(revision)
 }
 
-/// Random work in scope, and other work out of it, below and beside it.
+/// Runs a random workload inside the scope, and another one around and across its boundaries.
 async fn work(primary: &Cluster, seed: u64, operations: usize) -> Result<()> {
     let inside = Workload::new(seed)
         .clients(6)
@@ -109,7 +110,8 @@ async fn work(primary: &Cluster, seed: u64, operations: usize) -> Result<()> {
     outside.await?
 }
 
-/// Puts and deletes over the borders of the scope. No compare by order: the values are not known.
+/// Puts and deletes across the boundaries of the scope. It makes no `<` or `>` comparison of
+/// values, because etcd-syncer does not know the values of keys out of scope.
 async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let places = ["apart/", "aside/", "aside/w", "aside/x/", "aside0", "b/"];
@@ -149,7 +151,7 @@ async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()>
             }
         }
     }
-    // Everything up to the work of the others, in one delete.
+    // One delete that spans every prefix up to that of the other workload.
     let all = DeleteOptions::new().with_range("work");
     client.delete("a", Some(all)).await?;
     for key in ["apart/end", "aside/end", "aside/x/end", "v"] {
@@ -158,7 +160,7 @@ async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()>
     Ok(())
 }
 
-/// Waits until the standby follows, though the last entries are none of its business.
+/// Waits until the standby has caught up, even though the last entry is out of scope.
 async fn settle(
     primary: &Cluster,
     standby: &Cluster,
@@ -192,7 +194,7 @@ fn args(file: &str) -> Vec<&str> {
     SCOPE.into_iter().chain(more).collect()
 }
 
-/// The ledger lacks a record, so that the standby's own keys count.
+/// Deletes a record of the ledger, so that the next installation must read the standby's keys.
 async fn spoil_ledger(standby: &Cluster) -> Result<()> {
     let mut client = standby.client().await?;
     let prefix = "-etcd-syncer-meta-/test/ledger/journal/";
@@ -203,7 +205,8 @@ async fn spoil_ledger(standby: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The leader believes that we are up to date; the next one believes nothing.
+/// Forces an election. The current leader considers the learner up to date; a new one probes it
+/// again.
 async fn new_leader(primary: &mut Cluster) -> Result<()> {
     primary.kill(0)?;
     primary.restart(0).await
@@ -234,7 +237,7 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
         "{status}"
     );
     stop(&mut syncer).await?;
-    // What is known of the primary is about all of its keys.
+    // The primary state covers all keys of the primary, not only those in scope.
     assert_same_state(&Dump::read(&dump)?, &primary).await?;
 
     work(&primary, seed + 1, 300).await?;
@@ -243,7 +246,7 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
     stop(&mut syncer).await?;
     assert_same_state(&Dump::read(&dump)?, &primary).await?;
 
-    // The standby is emptied of what is in scope, and filled by the log from its first entry.
+    // The keys in scope are deleted from the standby, and rebuilt from the first entry of the log.
     spoil_ledger(&standby).await?;
     let mut client = standby.client().await?;
     for key in ["aside/none", "copy/none", "five/"] {
@@ -290,7 +293,8 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     stop(&mut syncer).await?;
     assert_same_state(&Dump::read(&dump)?, &primary).await?;
 
-    // The standby's own keys are compared under the primary's names.
+    // The standby's keys are mapped back to the primary's names for the comparison with the
+    // snapshot.
     spoil_ledger(&standby).await?;
     let mut client = standby.client().await?;
     for key in ["aside/none", "copy/none", "five/"] {
@@ -319,7 +323,7 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_part_of_the_keys_follows_the_log() -> Result<()> {
+async fn keys_in_scope_are_replicated_from_the_log() -> Result<()> {
     let pairs = [
         (Version::V3_4, Version::V3_7, 734),
         (Version::V3_5, Version::V3_6, 735),
@@ -331,7 +335,7 @@ async fn a_part_of_the_keys_follows_the_log() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_part_of_the_keys_comes_by_snapshot() -> Result<()> {
+async fn keys_in_scope_are_installed_from_a_snapshot() -> Result<()> {
     let pairs = [
         (Version::V3_7, Version::V3_5, 737),
         (Version::V3_6, Version::V3_4, 736),
@@ -352,8 +356,8 @@ async fn assert_ends(syncer: &mut Syncer, code: i32, words: &[&str]) -> Result<(
     Ok(())
 }
 
-/// Two primaries in one standby, each under a prefix of its own; a scope that changes, and one that
-/// meets another, are refused and change nothing.
+/// Two primaries replicate into one standby, each under its own prefix. A changed or overlapping
+/// scope is refused without a write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let (one, standby) = pair(Cluster::builder(Version::V3_7), Version::V3_6).await?;
@@ -421,9 +425,9 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     stop(&mut first).await
 }
 
-/// Which of two values is greater is known of keys in scope only.
+/// A `<` or `>` comparison of values can be evaluated only for keys in scope.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compare_that_needs_what_is_not_there_halts_by_name() -> Result<()> {
+async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()> {
     let (primary, standby) = pair(Cluster::builder(Version::V3_7), Version::V3_7).await?;
     let args = ["--include-prefix=a/", "--rewrite-prefix=a/=c/"];
     let mut syncer = attach(&primary, &standby, &args).await?;
@@ -464,9 +468,9 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
     Ok(())
 }
 
-/// The end of a lease deletes its keys in scope, under the names that they have on the standby.
+/// Revoking a lease deletes its keys in scope, under their rewritten names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_lease_deletes_keys_in_scope() -> Result<()> {
+async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
     let (primary, standby) = pair(Cluster::builder(Version::V3_6), Version::V3_7).await?;
     let _syncer = attach(&primary, &standby, &SCOPE).await?;
     let (client, there) = (primary.client().await?, standby.client().await?);
@@ -475,7 +479,7 @@ async fn the_end_of_a_lease_deletes_keys_in_scope() -> Result<()> {
     for key in ["work/1", "work/05/1", "aside/1", "aside/x/1", "apart/1"] {
         put(&client, key, 7).await?;
     }
-    // Not in scope, and a name that a key in scope has on the primary.
+    // A standby key that is out of scope, but has the name of a primary key that is in scope.
     put(&there, "work/1", 0).await?;
     let holds = async |expected: &[&str]| {
         eventually("the keys in scope", Duration::from_secs(20), async || {
@@ -493,9 +497,9 @@ async fn the_end_of_a_lease_deletes_keys_in_scope() -> Result<()> {
     holds(&["work/1"]).await
 }
 
-/// It is in sync, and says that this means nothing; until there is a key.
+/// The stream is in sync, but warns that no key is in scope, until one is written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scope_that_matches_no_key_is_said_beside_in_sync() -> Result<()> {
+async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     let (primary, standby) = pair(Cluster::builder(Version::V3_6), Version::V3_6).await?;
     let mut client = primary.client().await?;
     client.put("/registry/1", "", None).await?;

@@ -1,4 +1,5 @@
-//! Clusters as they are run: three members, TLS everywhere, auth.
+//! Tests production-like clusters with three members, TLS and auth, and the diagnosis of TLS
+//! errors.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// Replicates between secured clusters of three members, which proves every link at once.
+/// Replicates between two secured three-member clusters, which exercises every kind of connection.
 async fn replicate(version: Version, login: Login) -> Result<()> {
     let cluster = || {
         Cluster::builder(version)
@@ -25,9 +26,10 @@ async fn replicate(version: Version, login: Login) -> Result<()> {
     same.map_err(|error| error.context(syncer.log().unwrap_or_default()))
 }
 
-/// Every release, every way to log in; with `ETCD_SYNCER_TEST_RELEASES=all` each with each.
+/// Covers each etcd version and each login method. `ETCD_SYNCER_TEST_RELEASES=all` runs all
+/// combinations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secured_clusters_of_each_release() -> Result<()> {
+async fn secured_clusters_of_each_version_are_replicated() -> Result<()> {
     use Login::{Both, Certificates, Passwords};
     for (version, logins) in [
         (Version::V3_4, [Certificates, Passwords, Both]),
@@ -43,9 +45,9 @@ async fn secured_clusters_of_each_release() -> Result<()> {
     Ok(())
 }
 
-/// Nobody can verify the certificates that such members make for themselves.
+/// The self-signed certificates of `--peer-auto-tls` cannot be verified.
 #[tokio::test]
-async fn a_primary_with_peer_auto_tls() -> Result<()> {
+async fn primary_with_peer_auto_tls_is_replicated() -> Result<()> {
     on(&[Version::V3_6], async |version| {
         let primary = Cluster::builder(version).no_fsync().peer_auto_tls();
         let standby = Cluster::builder(Version::V3_7).no_fsync();
@@ -63,7 +65,7 @@ async fn a_primary_with_peer_auto_tls() -> Result<()> {
     .await
 }
 
-/// What `resync` says if it is told of a standby like this.
+/// Runs `resync` against `endpoint`, requires it to fail, and returns its error message.
 async fn asked(endpoint: &str, args: &[String]) -> Result<String> {
     let mut resync = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
     let resync = resync.args(["resync", "--standby-endpoints", endpoint]);
@@ -82,9 +84,9 @@ fn certificate(ca: &Authority, folder: &tempfile::TempDir) -> Result<[String; 2]
     ])
 }
 
-/// Real servers tell a client little of why they hang up, and some of it gets lost on the way.
+/// etcd tells a client little about why it closes a connection, and even that is sometimes lost.
 #[tokio::test]
-async fn a_standby_that_does_not_let_us_in_is_explained() -> Result<()> {
+async fn tls_or_login_rejection_by_the_standby_is_explained() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let stranger = certificate(&Authority::new("another CA")?, &folder)?;
     for (version, login) in [
@@ -130,7 +132,7 @@ async fn a_standby_that_does_not_let_us_in_is_explained() -> Result<()> {
                 },
             ),
         ];
-        // It is not always the same that gets lost.
+        // Repeat each case, because the part that is lost varies between attempts.
         for (args, expected) in cases.iter().cycle().take(9) {
             let said = asked(endpoint, args).await?;
             ensure!(said.contains(expected), "{version} {login:?}: {said}");

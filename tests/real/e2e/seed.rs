@@ -1,5 +1,5 @@
-//! A standby that is restored from what `seed` wrote has the primary's revisions and users, and the
-//! stream goes on from there.
+//! Tests `seed`: a standby that is restored from its file has the primary's revisions and users,
+//! and replication resumes from there.
 
 use std::path::Path;
 use std::process::Output;
@@ -15,10 +15,10 @@ use crate::harness::{
 };
 
 const ROOT: Option<(&str, &str)> = Some(("root", ROOT_WORD));
-/// Older revisions that are compared too.
+/// How many earlier revisions are compared as well.
 const HISTORY: i64 = 5;
 
-/// Runs `seed` for a primary like this.
+/// Runs `seed` against `primary`.
 async fn seed(primary: &Cluster, file: &Path, args: &[&str]) -> Result<Output> {
     let mut seed = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
     seed.args(["seed", "--stream=test", "--json"])
@@ -41,7 +41,7 @@ fn refused(output: &Output, code: i32, words: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes keys until it is dropped.
+/// Writes keys until the future is dropped.
 async fn write(mut client: Client) -> Result<()> {
     for count in 0_u64.. {
         let key = format!("busy/{}", count % 7);
@@ -55,7 +55,8 @@ async fn write(mut client: Client) -> Result<()> {
     Ok(())
 }
 
-/// All keys at a revision but our own, and as a standby has them: without leases.
+/// Returns all keys at `revision` as a standby stores them, without leases. Skips etcd-syncer's
+/// metadata.
 async fn keys(client: &Client, revision: i64) -> Result<Keys> {
     let options = GetOptions::new().with_from_key().with_revision(revision);
     let answer = client.clone().get([0], Some(options)).await;
@@ -75,7 +76,7 @@ async fn keys(client: &Client, revision: i64) -> Result<Keys> {
         .collect())
 }
 
-/// The release's own tool finds nothing wrong with the file.
+/// Asserts that `snapshot status` of the standby's etcd version accepts the file.
 async fn check(standby: &Cluster, file: &Path, revision: i64) -> Result<()> {
     let binaries = standby.binaries()?;
     let tool = binaries.etcdutl.as_ref().unwrap_or(&binaries.etcdctl);
@@ -148,10 +149,10 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_begins_with_the_revisions_of_its_primary() -> Result<()> {
+async fn seeded_standby_starts_with_the_primary_revisions() -> Result<()> {
     let every = Version::ALL.into_iter();
     let pairs = every.flat_map(|from| Version::ALL.map(|to| (from, to)));
-    // The first one is that of the newest releases.
+    // Only the first pair runs by default, so start with the newest versions.
     let pairs: Vec<_> = pairs.rev().collect();
     for (from, to) in cases(&pairs) {
         println!("{from:?} -> {to:?}");
@@ -162,7 +163,7 @@ async fn a_standby_begins_with_the_revisions_of_its_primary() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_saved_snapshot_will_do_if_it_tells_enough() -> Result<()> {
+async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for version in [Version::V3_4, Version::V3_6] {
         let primary = Cluster::builder(version).no_fsync().start().await?;
@@ -195,9 +196,9 @@ async fn a_saved_snapshot_will_do_if_it_tells_enough() -> Result<()> {
     Ok(())
 }
 
-/// Who held a lock before the standby was made holds it there after a move.
+/// A client that acquired a lock before the seed must still hold it after a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_moved_to_it_without_noticing() -> Result<()> {
+async fn switchover_to_a_seeded_standby_keeps_lock_revisions() -> Result<()> {
     let (primary, mut standby) = tokio::try_join!(cluster(Version::V3_5), cluster(Version::V3_6))?;
     let mut client = primary.client().await?;
     Workload::new(3).operations(300).run(&primary).await?;
@@ -224,9 +225,10 @@ async fn clients_are_moved_to_it_without_noticing() -> Result<()> {
     Ok(())
 }
 
-/// A login is the last entry, and no database of 3.4 tells of which term the one before it is.
+/// The last entry is `seed`'s own login, and a 3.4 database does not record the raft term of the
+/// entry before it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_primary_of_3_4_is_asked_for_a_write() -> Result<()> {
+async fn seed_of_an_idle_3_4_primary_fails_and_suggests_a_write() -> Result<()> {
     let primary = cluster(Version::V3_4).await?;
     primary.client().await?.put("a", "b", None).await?;
     let root = format!("user add root:{ROOT_WORD}");

@@ -1,4 +1,5 @@
-//! Writes of other clients to a standby that is not promoted: noticed, saved and repaired.
+//! Tests stray writes, which other clients make to a standby before its promotion. They must be
+//! detected, saved to a file and repaired.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(20);
 const COUNTER: &str = "etcd_syncer_stray_writes_total";
 const KEYS: [&str; 3] = ["app/changed", "app/deleted", "app/leased"];
-/// What [`write_strays`] leaves in the file.
+/// The records that [`write_strays`] leaves in `stray-writes.jsonl`.
 const SAVED: [&str; 4] = [
     "put app/changed stray-secret",
     "put app/added\\n stray-secret",
@@ -41,7 +42,8 @@ struct Setup<'a> {
 }
 
 impl Pair {
-    /// A standby that is in sync. It is seeded, and so aligned, unless it has arguments.
+    /// Starts a standby that is in sync. If `setup.args` is empty, the standby is seeded and thus
+    /// aligned.
     async fn start(version: Version, setup: Setup<'_>) -> Result<Self> {
         let cluster = || {
             let builder = Cluster::builder(version).no_fsync();
@@ -98,7 +100,8 @@ impl Pair {
         assert_right(&self.standby).await
     }
 
-    /// Waits until the instance has polled the standby twice more.
+    /// Waits for two more polls of the standby, then asserts that the count of stray writes is
+    /// still `total`.
     async fn assert_no_more_than(&self, total: u32) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(2_200)).await;
         let counted = self.syncer.metric(COUNTER).await?;
@@ -123,7 +126,7 @@ async fn write_strays(standby: &Cluster) -> Result<Client> {
     Ok(client)
 }
 
-/// The keys below `app/`, with their values and leases.
+/// Returns the keys under `app/`, with their values and leases.
 async fn app(cluster: &Cluster) -> Result<Vec<String>> {
     let prefix = etcd_client::GetOptions::new().with_prefix();
     let found = cluster.client().await?.get("app/", Some(prefix)).await?;
@@ -157,7 +160,7 @@ fn saved(file: &Path) -> Result<Vec<String>> {
     std::fs::read_to_string(file)?.lines().map(shown).collect()
 }
 
-/// Reads and removes the file that a command's output names.
+/// Reads and removes the file of stray writes whose path is in a command's output.
 fn saved_by_command(said: &str) -> Result<Vec<String>> {
     let (_, rest) = said.split_once("saved in ").context(said.to_owned())?;
     let (name, _) = rest.split_once(".jsonl").context(said.to_owned())?;
@@ -184,9 +187,10 @@ fn keep_writing(mut client: Client) -> tokio::task::JoinHandle<Result<()>> {
     })
 }
 
-/// etcd 3.4.23 reports the progress of a watch too early. The values come from its history.
+/// Runs on etcd 3.4.23, which sends a watch's progress notification too early. The correct values
+/// come from the standby's MVCC history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_standby_is_repaired_also_after_a_stop() -> Result<()> {
+async fn idle_standby_is_repaired_before_and_after_a_restart() -> Result<()> {
     let mut pair = Box::pin(Pair::start(Version::V3_4, Setup::default())).await?;
     write_strays(&pair.standby).await?;
     pair.wait_repaired(4).await?;
@@ -195,7 +199,7 @@ async fn an_idle_standby_is_repaired_also_after_a_stop() -> Result<()> {
     ensure!(log.contains("app/added\\n"), "{log}");
     ensure!(!log.contains("stray-secret") && !metrics.contains("stray-secret"));
 
-    // Replication overwrites one of them before the next instance can see it.
+    // Replication overwrites one of these stray writes before the restarted instance can see it.
     pair.stop().await?;
     let mut client = pair.standby.client().await?;
     client.put("app/changed", "overwritten", None).await?;
@@ -279,7 +283,7 @@ async fn without_history_all_keys_are_compared() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_saved_is_not_repaired_and_blocks_a_switch() -> Result<()> {
+async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Result<()> {
     let mut pair = Box::pin(Pair::start(Version::V3_5, Setup::default())).await?;
     std::fs::create_dir(pair.file())?;
     write_strays(&pair.standby).await?;
@@ -344,7 +348,7 @@ async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promote_alone_repairs_what_it_can_and_names_the_rest() -> Result<()> {
+async fn promote_repairs_what_it_can_and_reports_the_rest() -> Result<()> {
     for has_history in [true, false] {
         let mut pair = Box::pin(Pair::start(Version::V3_7, Setup::default())).await?;
         pair.syncer.kill()?;
@@ -373,7 +377,7 @@ async fn promote_alone_repairs_what_it_can_and_names_the_rest() -> Result<()> {
     Ok(())
 }
 
-/// As behind a load balancer that has the standby as its backup.
+/// This happens behind a load balancer that has the standby as its backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_keeps_writing_does_not_block_a_failover() -> Result<()> {
     let mut pair = Box::pin(Pair::start(Version::V3_5, Setup::default())).await?;

@@ -1,4 +1,5 @@
-//! The commands that messages suggest have the options that they need when pasted.
+//! Tests that the commands suggested in messages have all the options they need to work when
+//! pasted.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ async fn secured_pair() -> Result<(Cluster, Cluster)> {
     tokio::try_join!(cluster(), cluster())
 }
 
-/// Waits until the status suggests a command with these words, and returns it in backticks.
+/// Waits until the status suggests a command that contains `words`, and returns it in backticks.
 async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
     let find = |status: &Value| {
         let mut commands = status["commands"].as_array()?.iter();
@@ -32,7 +33,7 @@ async fn suggested(syncer: &mut Syncer, words: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_learner_is_added_and_the_standby_promoted_with_the_configured_hook() -> Result<()> {
+async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Result<()> {
     let (mut primary, standby) = secured_pair().await?;
     let directory = tempfile::tempdir()?;
     let [config, moved] = ["it's a file.yaml", "moved"].map(|name| directory.path().join(name));

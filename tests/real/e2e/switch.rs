@@ -1,4 +1,5 @@
-//! A living primary gives its clients to the standby.
+//! Tests a planned switchover (`switch`) from a healthy primary, including its failures and its
+//! abort.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::harness::{
 const SOON: Duration = Duration::from_secs(30);
 const WRITERS: usize = 8;
 
-/// Puts keys of its own until it is told to stop; the last one that was acknowledged.
+/// Puts numbered keys until `stop` is set. Returns the number of the last acknowledged put.
 async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) -> usize {
     let mut kv = client.kv_client();
     let mut acknowledged = 0;
@@ -71,7 +72,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost() -> Result<()> {
+async fn switchover_loses_no_acknowledged_write() -> Result<()> {
     let world = World::start(Version::V3_5, Version::V3_6).await?;
     let mut client = world.primary.client().await?;
     let options = LeaseGrantOptions::new().with_id(5);
@@ -86,7 +87,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     });
     let writers: Vec<_> = writers.collect();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // Two operators at the same time: one of them does it, and the other does no harm.
+    // Two concurrent switchovers: one must succeed, and the other must do no harm.
     let args = world.args();
     let switch = || report("switch", &world.standby, &args);
     let (one, other) = tokio::join!(switch(), switch());
@@ -115,7 +116,8 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     let held = standby.kv_client().get("held", None).await?;
     ensure!(held.kvs()[0].lease() == 5, "{held:?}");
     standby.kv_client().put("after", "", None).await?;
-    // Where it is lower, a client with a password that only writes hangs.
+    // A simple token contains the raft index of its login. On a cluster with a lower index, the
+    // requests of a client that only writes would hang.
     let index = world.standby.status(0).await?.raft_index();
     ensure!(
         Some(index) >= done["index"].as_u64(),
@@ -134,7 +136,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switch_that_fails_leaves_the_primary_as_it_was() -> Result<()> {
+async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
     let mut world = World::start(Version::V3_7, Version::V3_4).await?;
     world.syncer.pause()?;
     let failed = command("switch", &world.standby, &world.args()).await?;
@@ -147,9 +149,9 @@ async fn a_switch_that_fails_leaves_the_primary_as_it_was() -> Result<()> {
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
 }
 
-/// Leases are granted ahead, while clients of the primary still end some.
+/// `switch` grants the leases in advance, while clients can still revoke them on the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_ends_meanwhile_stays_ended() -> Result<()> {
+async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     let world = World::start(Version::V3_6, Version::V3_6).await?;
     let mut client = world.primary.client().await?;
     let ended = client.lease_grant(600, None).await?.id();
@@ -166,9 +168,9 @@ async fn a_lease_that_ends_meanwhile_stays_ended() -> Result<()> {
     Ok(())
 }
 
-/// The standby is lost right after it got the last entry.
+/// The standby becomes unresponsive right after it has received the last entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_fails_lets_the_primary_go_on() -> Result<()> {
+async fn standby_failure_during_a_switchover_unfreezes_the_primary() -> Result<()> {
     let mut world = World::start(Version::V3_6, Version::V3_6).await?;
     let frozen = halfway("switch", &world.standby, &world.args(), "froze the primary").await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -181,7 +183,7 @@ async fn a_standby_that_fails_lets_the_primary_go_on() -> Result<()> {
     Ok(())
 }
 
-/// Raises alarms as a switch-over does.
+/// Freezes the cluster by raising alarms, as a switchover does.
 async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result<()> {
     for kind in kinds {
         let mut options = AlarmOptions::new();
@@ -195,7 +197,7 @@ async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result
     Ok(())
 }
 
-/// Runs `switch`, which must fail and say this; all that it said.
+/// Runs `switch`, which must fail with `reason`, and returns its error output.
 async fn refused(world: &World, args: &[&str], reason: &str) -> Result<String> {
     let output = command("switch", &world.standby, args).await?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -205,7 +207,7 @@ async fn refused(world: &World, args: &[&str], reason: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_freeze_is_taken_back_by_whom_it_belongs_to() -> Result<()> {
+async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let both = [AlarmType::Nospace, AlarmType::Corrupt];
     let world = World::start(Version::V3_7, Version::V3_6).await?;
     let client = world.primary.client().await?;
@@ -224,7 +226,8 @@ async fn a_freeze_is_taken_back_by_whom_it_belongs_to() -> Result<()> {
     paste(&said).await?;
     client.kv_client().put("disarmed", "", None).await?;
 
-    // Somebody else is between its two alarms, or was.
+    // Another `switch` has raised only the first of its two alarms: it is in progress or was
+    // interrupted.
     let standby = ClusterId(world.standby.cluster_id().await?);
     let ours = freeze::member(standby, STREAM, 1);
     raise(&client, ours, &both[..1]).await?;
@@ -244,9 +247,9 @@ async fn a_freeze_is_taken_back_by_whom_it_belongs_to() -> Result<()> {
     wait_same_keys_and_values(&world.primary, &world.standby, SOON).await
 }
 
-/// A user that may write every key, and raise no alarm.
+/// The user may write every key, but may not raise an alarm.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_may_not_freeze_the_primary_hears_it_before() -> Result<()> {
+async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> {
     let cluster = || {
         let builder = Cluster::builder(Version::V3_6).no_fsync();
         builder.secured(Login::Passwords).start()

@@ -1,4 +1,5 @@
-//! A patch release that the rules do not know: the primary is asked where they allow two outcomes.
+//! Tests an etcd patch version that is newer than the apply rules. Where the rules allow two
+//! outcomes, etcd-syncer must query the primary or halt.
 
 use std::time::Duration;
 
@@ -9,9 +10,9 @@ use crate::harness::{Cluster, Version, attach, wait_phase, wait_same_keys_and_va
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Once one of two alarms is cleared, 3.5 takes writes again, and later releases do not.
+/// After one of two alarms is cleared, etcd 3.5 accepts writes again, but later versions do not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_primary_tells_how_an_unknown_release_applied_an_entry() -> Result<()> {
+async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let binaries = Version::V3_5.binaries()?.of_unknown_patch(folder.path())?;
     let cluster = || Cluster::builder(Version::V3_5).no_fsync();

@@ -1,4 +1,4 @@
-//! A primary that is upgraded while it is followed.
+//! Tests upgrading the primary's etcd version during replication.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,21 +15,22 @@ use crate::real::e2e::replay::replayed;
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// Counts upwards: whether a number is greater than the last one only the standby's value tells.
+/// Increments a key with `<` comparisons, which etcd-syncer can evaluate only by reading the value
+/// from the standby.
 async fn count(client: Client) {
     let mut kv = client.kv_client();
     for number in 1.. {
         let number = format!("{number:09}");
         let is_greater = Compare::value("count", CompareOp::Less, number.as_str());
         let put = TxnOp::put("count", number, None);
-        // A member that stops takes some with it.
+        // Some requests fail when a member stops.
         let _lost = kv.txn(Txn::new().when([is_greater]).and_then([put])).await;
-        // Each asks the standby, which may be slow.
+        // Each transaction causes a read from the standby, which may be slow.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// The largest lag that is shown from now on, in seconds.
+/// Tracks the largest lag that the status reports from now on, in seconds.
 fn watch_lag(syncer: &Syncer) -> Arc<Mutex<f64>> {
     let (address, largest) = (syncer.status_address(), Arc::<Mutex<f64>>::default());
     let weak = Arc::downgrade(&largest);
@@ -49,7 +50,7 @@ fn watch_lag(syncer: &Syncer) -> Arc<Mutex<f64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_of_several_releases_are_reported() -> Result<()> {
+async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_5)
         .members(3)
         .no_fsync()
@@ -88,7 +89,7 @@ async fn members_of_several_releases_are_reported() -> Result<()> {
         wait_same_keys_and_values(&primary, &standby, SOON).await?;
     }
     let lag = *lag.lock().unwrap_or_else(PoisonError::into_inner);
-    // As long as an answer to the last question about releases may be old.
+    // The limit is the maximum age of a response to the last poll of the members' versions.
     ensure!(lag < 8.0, "the stream stood still for {lag} s");
     let status = syncer.status().await?;
     let release = status["primary_releases"][0].as_str();
@@ -102,7 +103,7 @@ async fn members_of_several_releases_are_reported() -> Result<()> {
     })
     .await?;
 
-    // A captured log knows by which release each entry was applied.
+    // A captured log records which etcd version applied each entry.
     syncer.terminate()?;
     syncer.wait_exit(SOON).await?;
     let other = Cluster::builder(Version::V3_5).no_fsync().start().await?;
@@ -112,7 +113,7 @@ async fn members_of_several_releases_are_reported() -> Result<()> {
 
 const WORD: &str = "Qw3-word-of-all";
 
-/// Checks permissions from now on; `writer` may write the keys from `a` to `b`, and read none.
+/// Enables auth. The user `writer` may write the keys from `a` to `b`, and may read none.
 async fn enable_auth(cluster: &Cluster) -> Result<()> {
     let mut client = cluster.client().await?;
     client.role_add("writer").await?;
@@ -131,7 +132,8 @@ async fn log_in(cluster: &Cluster, user: &str) -> Result<Client> {
     Ok(Client::connect(cluster.client_endpoints(), Some(options)).await?)
 }
 
-/// 3.4.23 lets a user write who may not read what was there, and 3.5.33 does not.
+/// Puts with `prev_kv` as a user without read permission. etcd 3.4.23 allows this, and 3.5.33 does
+/// not.
 async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
     let put = TxnOp::put(key, "value", Some(PutOptions::new().with_prev_key()));
     let mut client = log_in(cluster, "writer").await?;
@@ -140,7 +142,7 @@ async fn put_blindly(cluster: &Cluster, key: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn entries_count_as_the_release_applied_them_that_ran_then() -> Result<()> {
+async fn entries_follow_the_rules_of_the_version_that_applied_them() -> Result<()> {
     let one = |version| {
         let builder = Cluster::builder(version).no_fsync();
         builder.extra_args(["--bcrypt-cost=4"]).start()

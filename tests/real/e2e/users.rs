@@ -1,4 +1,4 @@
-//! Users, roles, passwords and auth of the primary, as the standby has them.
+//! Tests the replication of users, roles, passwords and the auth setting to the standby.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,14 @@ use serde_json::Value;
 use crate::harness::{Cluster, Syncer, SyncerBuilder, Version, cases, eventually, on, standby};
 
 const SOON: Duration = Duration::from_secs(30);
-/// Our own user of the standby.
+/// etcd-syncer's own user on the standby.
 const OURS: &str = "etcd-syncer";
 const OUR_WORD: &str = "Vb7-our-own-word";
 pub(super) const ROOT_WORD: &str = "Qw3-word-of-root";
 pub(super) const ALICE_WORD: &str = "Zx9-word-of-alice";
 
-/// Two clusters, the program between them, and who root is on the primary at the moment.
+/// Two clusters, an instance between them, and the current root password if the primary has auth
+/// enabled.
 pub(super) struct World {
     primary: Cluster,
     standby: Cluster,
@@ -35,7 +36,8 @@ pub(super) async fn cluster(version: Version) -> Result<Cluster> {
     builder.extra_args(["--bcrypt-cost=4"]).start().await
 }
 
-/// A young cluster has no version for some seconds, and then takes no hashes.
+/// Waits for the cluster version. A new cluster has none for a few seconds, and accepts no password
+/// hashes until then.
 async fn wait_version(standby: &Cluster) -> Result<()> {
     let mut asked = store(standby, None);
     eventually("the standby has a version", SOON, async || {
@@ -58,7 +60,7 @@ pub(super) fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuil
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_WORD))
 }
 
-/// An endpoint's users and roles, asked as somebody.
+/// Returns a client for reading the cluster's users and roles, logged in as `user`.
 fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> Etcd {
     let credentials = user.map(|(name, word)| Credentials {
         name: name.to_owned(),
@@ -67,7 +69,7 @@ fn store(cluster: &Cluster, user: Option<(&str, &str)>) -> Etcd {
     standby(cluster.client_endpoints(), AuthSession::new(credentials))
 }
 
-/// A client that is somebody if the cluster asks for that.
+/// Connects as `user` if the cluster has auth enabled, and anonymously otherwise.
 pub(super) async fn client(cluster: &Cluster, user: Option<(&str, &str)>) -> Result<Client> {
     if let Some((name, word)) = user {
         let options = ConnectOptions::new().with_user(name, word);
@@ -132,7 +134,7 @@ impl World {
         self.syncer.wait_status(what, SOON, accepts).await
     }
 
-    /// Runs etcdctl on the primary, as root if need be.
+    /// Runs etcdctl on the primary, as root if auth is enabled.
     async fn ctl(&self, args: &[&str]) -> Result<String> {
         let user = self.root.as_ref().map(|word| format!("--user=root:{word}"));
         let user = user.iter().map(String::as_str);
@@ -148,7 +150,8 @@ impl World {
         Ok(())
     }
 
-    /// Users, roles, permissions and auth are the same on both sides, and a key arrives behind them.
+    /// Writes a key and waits until it is replicated, and until users, roles, permissions and the
+    /// auth setting are equal on both clusters.
     pub(super) async fn same(&mut self, what: &str) -> Result<Store> {
         self.puts += 1;
         let (key, value) = (format!("key/{}", self.puts % 3), self.puts.to_string());
@@ -175,7 +178,7 @@ impl World {
                 .is_some_and(|roles| roles.contains("root"));
             ensure!(is_root, "our own user");
             found.takes_hashes = theirs.takes_hashes;
-            // 3.6 shows one that nobody granted.
+            // etcd 3.6 reports a permission for role root that was never granted.
             for store in [&mut found, &mut theirs] {
                 store.roles.entry("root".to_owned()).and_modify(Vec::clear);
             }
@@ -197,7 +200,7 @@ impl World {
         Ok(())
     }
 
-    /// Users, a role, and auth.
+    /// Adds users and a role to the primary, and enables auth.
     async fn populate(&mut self) -> Result<()> {
         self.all(&[
             "role add app",
@@ -216,7 +219,7 @@ impl World {
         Ok(())
     }
 
-    /// These users are named, and no others, as those whose password the standby does not have.
+    /// Asserts that the status lists exactly `expected` as users whose password is not replicated.
     async fn lacks(&self, expected: &[&str]) -> Result<()> {
         let status = self.syncer.status().await?;
         let users = &status["standby_users"]["not_carried"];
@@ -228,7 +231,8 @@ impl World {
         Ok(())
     }
 
-    /// Gives up what the standby holds of the stream; the program ends.
+    /// Runs `resync`, which invalidates the stream's checkpoint, and waits until the instance
+    /// exits.
     async fn resync(&mut self) -> Result<()> {
         let endpoints = self.standby.client_endpoints().join(",");
         let mut resync = tokio::process::Command::new(env!("CARGO_BIN_EXE_etcd-syncer"));
@@ -252,7 +256,7 @@ impl World {
     }
 }
 
-/// What a primary's administrator does to users in a year, in a minute.
+/// Makes every kind of change to users, roles and auth, and compares the clusters after each.
 async fn everything(from: Version, to: Version) -> Result<()> {
     let mut world = World::start(from, to).await?;
     world.populate().await?;
@@ -279,7 +283,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
         })
         .await?;
 
-    // The end of a lease comes after the login, too.
+    // Leased keys and revocations are still replicated once the standby requires a login.
     let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
     let lease = root.lease_grant(600, None).await?.id();
     let options = etcd_client::PutOptions::new().with_lease(lease);
@@ -293,7 +297,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     let found = reader.get("key/leased", None).await?;
     ensure!(found.kvs().is_empty(), "{found:?}");
 
-    // Passwords change, also that of root; what held before does not any more.
+    // Change passwords, including root's. The old ones must stop working.
     let (new_root, new_alice) = ("another-of-root", "another-of-alice");
     let mut changed = world.primary.client().await?;
     drop(std::mem::replace(
@@ -315,7 +319,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     world.lets_in("root", new_root, true).await?;
     world.lets_in("root", ROOT_WORD, false).await?;
 
-    // Roles and users come and go.
+    // Add and remove roles and users.
     world
         .all(&[
             "role revoke-permission app single",
@@ -332,7 +336,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     world.same("roles changed").await?;
     world.lets_in("cert", "now-with-a-word", true).await?;
 
-    // Auth is off, and everything that makes it possible goes away and comes back.
+    // Disable auth, remove its prerequisites (the user and role root), and enable it again.
     world.all(&["auth disable"]).await?;
     world.root = None;
     world.same("auth is off").await?;
@@ -362,7 +366,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
     world.lets_in("root", ROOT_WORD, true).await?;
     world.lets_in("alice", new_alice, true).await?;
 
-    // Another process knows what the one before gave, and what it did not.
+    // A restarted instance must know which passwords the previous one has replicated.
     world.syncer.respawn()?;
     world
         .wait("the stream", |status| status["phase"] == "streaming")
@@ -393,7 +397,7 @@ async fn everything(from: Version, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_to_the_same_release() -> Result<()> {
+async fn users_are_replicated_to_the_same_etcd_version() -> Result<()> {
     on(&[Version::V3_4], async |version| {
         Box::pin(everything(version, version)).await
     })
@@ -401,7 +405,7 @@ async fn users_to_the_same_release() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_to_another_release() -> Result<()> {
+async fn users_are_replicated_to_another_etcd_version() -> Result<()> {
     let pairs = [
         (Version::V3_6, Version::V3_5),
         (Version::V3_4, Version::V3_7),
@@ -414,7 +418,7 @@ async fn users_to_another_release() -> Result<()> {
 }
 
 #[tokio::test]
-async fn to_3_4_the_users_whose_password_is_missing_are_named() -> Result<()> {
+async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> {
     let mut world = World::start(Version::V3_6, Version::V3_4).await?;
     world.populate().await?;
     world.same("auth is enabled").await?;
@@ -448,11 +452,11 @@ async fn to_3_4_the_users_whose_password_is_missing_are_named() -> Result<()> {
     world.stop().await
 }
 
-/// A standby that took no hashes, and does so since an upgrade: what it lacks is named until it is
-/// there, whoever was running when.
+/// After an upgrade from 3.4, the standby accepts password hashes. The users whose passwords it is
+/// missing must stay listed until they are replicated, across restarts of the instance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
-    // Cut by nothing but the many keys below.
+async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> Result<()> {
+    // Only the 1,000 puts below make the primary compact its raft log.
     let cut = Cluster::builder(Version::V3_5).no_fsync();
     let cut = cut
         .snapshot_count(500)
@@ -471,12 +475,13 @@ async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
 
     world.syncer.kill()?;
     for i in 0..world.standby.size() {
-        // It answers nobody who does not log in.
+        // The standby has auth enabled, so check readiness with a login.
         world.standby.spawn_as(i, Version::V3_5).await?;
         wait_login(&world.standby.client_endpoints()[i..=i]).await?;
     }
     wait_takes_hashes(&world.standby).await?;
-    // Who comes once or twice after the upgrade knows no hash.
+    // An instance that starts after the upgrade has no password hashes, on its first start or its
+    // second.
     for what in ["started after the upgrade", "started again"] {
         world.syncer.respawn()?;
         world.same(what).await?;
@@ -488,7 +493,7 @@ async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
         world.syncer.kill()?;
     }
 
-    // A new password takes one name off.
+    // A password change removes that user from the list.
     world.syncer.respawn()?;
     let mut root = client(&world.primary, Some(("root", ROOT_WORD))).await?;
     root.auth_client()
@@ -502,7 +507,7 @@ async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
     world.same("killed after the change").await?;
     world.lacks(&["root"]).await?;
 
-    // The primary's database brings the rest.
+    // A snapshot of the primary provides the remaining hashes.
     world.resync().await?;
     for number in 0..1_000 {
         root.put(format!("key/many/{number}"), "", None).await?;
@@ -527,7 +532,7 @@ async fn a_standby_upgraded_from_3_4_is_not_taken_for_complete() -> Result<()> {
     world.stop().await
 }
 
-/// Until an endpoint lets our own user in and reads for it.
+/// Waits until etcd-syncer's user can log in and read at `endpoints`.
 async fn wait_login(endpoints: &[String]) -> Result<()> {
     eventually("our own user is let in", SOON, async || {
         let options = ConnectOptions::new().with_user(OURS, OUR_WORD);
@@ -538,7 +543,7 @@ async fn wait_login(endpoints: &[String]) -> Result<()> {
     .await
 }
 
-/// Until a cluster knows that all of its members were upgraded.
+/// Waits until the cluster version shows that all members were upgraded.
 async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
     use etcd_syncer::replica::standby::Auth as _;
     let mut asked = store(standby, Some((OURS, OUR_WORD)));
@@ -550,7 +555,7 @@ async fn wait_takes_hashes(standby: &Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn without_a_password_of_our_own_auth_waits_until_there_is_one() -> Result<()> {
+async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<()> {
     let (primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_6))?;
     wait_version(&standby).await?;
     let builder = Syncer::builder(&primary, &standby)?;
@@ -575,7 +580,7 @@ async fn without_a_password_of_our_own_auth_waits_until_there_is_one() -> Result
         Ok(())
     })
     .await?;
-    // The same member, now with a password in a file.
+    // Restart as the same learner, now with a password file.
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("word");
     std::fs::write(&file, format!("{OUR_WORD}\n"))?;
@@ -592,9 +597,9 @@ async fn without_a_password_of_our_own_auth_waits_until_there_is_one() -> Result
     world.stop().await
 }
 
-/// What the primary's database told goes the same way as what its log tells.
+/// Users from a snapshot are reconciled in the same way as users from the raft log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_brings_users_with_their_passwords() -> Result<()> {
+async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     let cut = Cluster::builder(Version::V3_6).no_fsync();
     let cut = cut
         .snapshot_count(50)
@@ -626,7 +631,7 @@ async fn a_snapshot_brings_users_with_their_passwords() -> Result<()> {
     world.same("the snapshot is installed").await?;
     world.lets_in("alice", ALICE_WORD, true).await?;
     world.lets_in("root", ROOT_WORD, true).await?;
-    // Once more, with passwords that are known by their digests.
+    // Install a second snapshot, now that the ledger has digests of the passwords.
     world.syncer.kill()?;
     let mut writer = client(&world.primary, Some(root)).await?;
     writer
@@ -643,10 +648,10 @@ async fn a_snapshot_brings_users_with_their_passwords() -> Result<()> {
     world.stop().await
 }
 
-/// Killed in the middle of changes, again and again, it ends up where the primary is.
+/// The standby must converge although the instance is repeatedly killed during changes of users.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_while_users_change_it_still_arrives() -> Result<()> {
-    // Each new user takes the standby some 60 ms.
+async fn user_changes_are_replicated_across_kills() -> Result<()> {
+    // With the default bcrypt cost, the standby needs about 60 ms for each new user.
     let slow = World::start_with(Version::V3_7, Version::V3_6, &[], |builder| builder);
     let mut world = slow.await?;
     world.populate().await?;
@@ -683,13 +688,13 @@ async fn killed_while_users_change_it_still_arrives() -> Result<()> {
     world.stop().await
 }
 
-/// What a word looks like where somebody might look.
+/// The forms in which a secret could leak: as plain text and as Base64.
 fn forms(word: &str) -> [String; 2] {
     [word.to_owned(), base64::encode(word.as_bytes())]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_secret_is_shown_or_kept() -> Result<()> {
+async fn secrets_appear_in_no_output_file_or_ledger_record() -> Result<()> {
     for from in [Version::V3_4, Version::V3_7] {
         Box::pin(nothing_secret(from))
             .await
@@ -784,7 +789,8 @@ async fn nothing_secret(from: Version) -> Result<()> {
         "the log is not that of a full run"
     );
     let words = [OUR_WORD, ROOT_WORD, ALICE_WORD, new_alice, value];
-    // Passwords, values, and how every hash of these clusters begins, in either form.
+    // Search for passwords, values and the bcrypt prefix of every hash, as plain text and as
+    // Base64.
     let mut secrets: Vec<String> = words.into_iter().flat_map(forms).collect();
     secrets.extend(["$2a$".to_owned(), "JDJhJD".to_owned()]);
     for (place, text) in &shown {
@@ -802,7 +808,7 @@ async fn nothing_secret(from: Version) -> Result<()> {
     Ok(())
 }
 
-/// Sixteen letters, a dot and a number.
+/// Finds etcd's simple tokens: sixteen letters, a dot and a number.
 fn tokens(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '.');
     words.filter(|word| {
@@ -816,7 +822,7 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[tokio::test]
-async fn a_standby_with_auth_enabled_wants_to_know_who_comes() -> Result<()> {
+async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
     let (mut primary, standby) = tokio::try_join!(cluster(Version::V3_6), cluster(Version::V3_5))?;
     for line in [
         format!("user add root:{ROOT_WORD}"),
@@ -849,7 +855,7 @@ async fn a_standby_with_auth_enabled_wants_to_know_who_comes() -> Result<()> {
     primary.add_learner(&builder.peer_url()).await?;
     let syncer = builder.spawn()?;
     let mut world = World::between(primary, standby, syncer).await?;
-    // A primary without users leaves those of the standby alone.
+    // A primary without users leaves the standby's users unchanged.
     world.ctl(&["put", "key/1", "v"]).await?;
     let mut reader = client(&world.standby, Some((OURS, OUR_WORD))).await?;
     eventually("the key", SOON, async || {
@@ -862,7 +868,7 @@ async fn a_standby_with_auth_enabled_wants_to_know_who_comes() -> Result<()> {
         lets_in(&world.standby, "root", ROOT_WORD).await?,
         "it is still enabled"
     );
-    // One with users makes the standby its like.
+    // Once the primary has users, they replace those of the standby.
     world.populate().await?;
     world.same("the primary has users").await?;
     world.lets_in("alice", ALICE_WORD, true).await?;

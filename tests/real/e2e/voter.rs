@@ -1,4 +1,5 @@
-//! Somebody makes the learner a voter of the primary.
+//! Tests a learner that is promoted to a voter of the primary. It must not stall the primary's
+//! writes, and must remove itself if it has permission.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,8 @@ use crate::harness::{
 
 const SOON: Duration = Duration::from_secs(40);
 
-/// Puts one after the other for a second. None may take as long as one that waits for a member
-/// which does not answer.
+/// Sends sequential puts for one second. None may take as long as a put that waits for an
+/// unresponsive voter.
 async fn writes_go_on(primary: &mut Cluster, what: &str) -> Result<()> {
     let leader = primary.leader().await?;
     let mut client = primary.client_of(leader).await?;
@@ -53,7 +54,7 @@ async fn ends_as_removed(syncer: &mut Syncer) -> Result<()> {
     Ok(())
 }
 
-/// The stream goes on once the learner is added again.
+/// Adds the learner again, and asserts that replication resumes.
 async fn goes_on(primary: &Cluster, standby: &Cluster, syncer: &mut Syncer) -> Result<()> {
     primary.add_learner(&syncer.peer_url()).await?;
     syncer.respawn()?;
@@ -62,9 +63,9 @@ async fn goes_on(primary: &Cluster, standby: &Cluster, syncer: &mut Syncer) -> R
     wait_same_keys_and_values(primary, standby, SOON).await
 }
 
-/// k3s promotes every learner, also in a cluster of one member, which cannot elect a leader then.
+/// k3s promotes every learner, even in a single-member cluster, which then cannot elect a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_has_itself_removed_before_the_primary_is_lost() -> Result<()> {
+async fn voter_removes_itself_before_the_primary_loses_quorum() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let endpoints = format!(
@@ -89,7 +90,7 @@ async fn it_has_itself_removed_before_the_primary_is_lost() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_replica_ends_with_the_voter_and_both_keep_their_urls() -> Result<()> {
+async fn both_instances_exit_on_voter_removal_and_suggest_both_urls() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut both = attach_pair(&primary, &standby, &[]).await?;
@@ -111,10 +112,10 @@ async fn a_waiting_replica_ends_with_the_voter_and_both_keep_their_urls() -> Res
     Ok(())
 }
 
-/// An operator stops the process, as the primary of one member that nobody lets it leave takes writes
-/// by its help alone.
+/// An operator stops the instance. It cannot remove itself, and the single-member primary needs its
+/// acknowledgements to commit writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_does_not_end_while_the_primary_needs_it() -> Result<()> {
+async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
@@ -132,7 +133,8 @@ async fn it_does_not_end_while_the_primary_needs_it() -> Result<()> {
     primary.remove_member(id).await?;
     ends_as_removed(&mut syncer).await?;
 
-    // Told twice it ends, and the primary is lost without the way out of the runbook.
+    // A second SIGTERM forces the exit. The primary then has no quorum until it is restarted with
+    // `--force-new-cluster`, as in the runbook.
     primary.add_learner(&syncer.peer_url()).await?;
     syncer.respawn()?;
     wait_phase(&mut syncer, "streaming").await?;
@@ -149,10 +151,10 @@ async fn it_does_not_end_while_the_primary_needs_it() -> Result<()> {
     goes_on(&primary, &standby, &mut syncer).await
 }
 
-/// Releases before 3.5.31 and 3.6.12 make a voter of a learner whose URLs are changed. Raft does not
-/// know it yet, and will after an upgrade.
+/// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter in the member list. Raft
+/// treats it as a voter only after an upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_in_the_list_of_members_only_is_removed_as_well() -> Result<()> {
+async fn voter_created_by_member_update_removes_itself() -> Result<()> {
     let primary = Cluster::builder(Version::V3_4).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let endpoints = format!(
@@ -169,10 +171,10 @@ async fn a_voter_in_the_list_of_members_only_is_removed_as_well() -> Result<()> 
     goes_on(&primary, &standby, &mut syncer).await
 }
 
-/// Nobody lets it have itself removed. The standby freezes, a member is lost, there is no memory for
-/// what comes, the process ends and starts again: the primary goes on.
+/// The instance cannot remove itself. The primary must keep accepting writes while the standby
+/// hangs, a member is lost, the receive buffer fills up, and the instance restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_primary_waits_for_nothing_until_it_is_removed() -> Result<()> {
+async fn voter_never_stalls_the_primary_until_it_is_removed() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync().members(3);
     let mut primary = primary.start().await?;
     let mut standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;

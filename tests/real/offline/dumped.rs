@@ -1,4 +1,4 @@
-//! `etcd-syncer dump wal`, and logs that we wrote.
+//! Tests `etcd-syncer dump wal`, and that etcd can start from a WAL that etcd-syncer wrote.
 
 use std::path::Path;
 use std::process::Output;
@@ -26,7 +26,8 @@ pub(super) async fn dump_json(args: &[&str], path: &Path) -> Result<Vec<Value>> 
     Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
 
-/// One entry of each kind that matters, with a value and secrets in them.
+/// Returns a stopped member whose WAL has each important kind of entry, including values and
+/// secrets.
 async fn written(version: Version) -> Result<Cluster> {
     let mut cluster = Cluster::builder(version).no_fsync().start().await?;
     let mut client = cluster.client().await?;
@@ -101,7 +102,7 @@ async fn check(version: Version) -> Result<()> {
         "{plain}"
     );
     let json = format!("{lines:?}");
-    // A hash as 3.5 and later log it: "$2a$" in Base64.
+    // `JDJh` is the start of a bcrypt hash in Base64, the form in which 3.5 and later log it.
     for secret in ["top-value", "in txn", "hunter2", "JDJh"] {
         ensure!(
             !plain.contains(secret) && !json.contains(secret),
@@ -125,8 +126,8 @@ async fn check(version: Version) -> Result<()> {
     captured(cluster, &release, &lines).await
 }
 
-/// The same entries in a captured log give the same lines, and a member that starts from it is what
-/// it was.
+/// Rewrites the entries as a captured log. Its dump must be the same, and a member that starts from
+/// it must have the same data.
 async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Result<()> {
     let dir = cluster.data_dir(0)?.to_owned();
     let entries = super::committed_entries(&dir)?;
@@ -175,12 +176,12 @@ async fn captured(mut cluster: Cluster, release: &str, expected: &[Value]) -> Re
 }
 
 #[tokio::test]
-async fn a_dump() -> Result<()> {
+async fn dump_wal_shows_entries_and_effects_and_hides_secrets() -> Result<()> {
     on(&[Version::V3_6], check).await
 }
 
 #[tokio::test]
-async fn what_cannot_be_dumped_is_said() -> Result<()> {
+async fn dump_wal_reports_unusable_input() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for (args, code, words) in [
         (&["wal"][..], 1, "holds no WAL"),

@@ -1,4 +1,4 @@
-//! A member whose log has a hole, since it was sent a snapshot.
+//! Tests recovery from a member whose WAL has a gap because it received a snapshot.
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::ids::{MemberId, RaftIndex};
@@ -21,7 +21,7 @@ async fn lagging(version: Version) -> Result<()> {
     let others: Vec<usize> = (0..3).filter(|member| *member != late).collect();
     let endpoints = cluster.client_endpoints();
     let endpoints = others.iter().map(|member| endpoints[*member].clone());
-    // 3.4 keeps 5000 entries for those who are late.
+    // etcd 3.4 always retains 5,000 entries for slow followers.
     let operations = if version == Version::V3_4 { 9000 } else { 900 };
     let work = Workload::new(6).operations(operations).clients(16);
     work.run_on(endpoints.collect()).await?;
@@ -40,7 +40,7 @@ async fn lagging(version: Version) -> Result<()> {
     let members: Vec<_> = members.members().collect();
     ensure!(members.len() == 3 && members.iter().all(|m| m.peer_urls.len() == 1));
 
-    // From the beginning it cannot tell, and behind the hole it can.
+    // The member cannot provide entries from the start of the log, but can from the end of the gap.
     let mut checkpoint = at_the_beginning(alone.cluster());
     let missing = alone.after(&checkpoint).err();
     ensure!(
@@ -54,7 +54,7 @@ async fn lagging(version: Version) -> Result<()> {
     ensure!(first == checkpoint.index.next());
     ensure!(entries.last().map(|last| last.entry.index) == Some(alone.bound()));
 
-    // With another member that has the entries in the hole, from the beginning.
+    // Together with a member that has the missing entries, the whole log is available.
     let both = recovery(&cluster, &[late, others[0]])?;
     let whole = both.after(&at_the_beginning(both.cluster()))?;
     let whole = whole.collect::<Result<Vec<_>, _>>()?;
@@ -85,6 +85,6 @@ async fn lagging(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_late_member() -> Result<()> {
+async fn gap_in_a_wal_is_detected_and_filled_from_another_member() -> Result<()> {
     on(&[Version::V3_6], lagging).await
 }

@@ -1,13 +1,14 @@
-//! Clients that put until their member is gone, and remember what was acknowledged.
+//! A write load for tests that kill members: clients put keys until a request fails, and record the
+//! acknowledged puts.
 
 use anyhow::{Context, Result};
 use etcd_client::Client;
 use tokio::task::JoinSet;
 
-/// Keys, each with the revision of its put.
+/// The acknowledged keys, each with the revision of its put.
 pub(super) type Acknowledged = Vec<(Vec<u8>, i64)>;
 
-/// Clients at work.
+/// The running clients.
 #[derive(Debug)]
 pub(super) struct Load(JoinSet<Acknowledged>);
 
@@ -22,7 +23,7 @@ impl Load {
         Self(clients)
     }
 
-    /// Waits until all have met an error.
+    /// Waits until every client has had an error, and returns the acknowledged puts.
     pub(super) async fn ended(mut self) -> Result<Acknowledged> {
         let mut all = Vec::new();
         while let Some(acknowledged) = self.0.join_next().await {

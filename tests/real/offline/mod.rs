@@ -1,5 +1,6 @@
-//! Data directories that real members wrote, against what these members answer when they are
-//! started again.
+//! Tests reading data directories that real members wrote, against the members' responses after a
+//! restart. The modules cover one member, three members, gaps, restores, damaged files and `dump
+//! wal`; `load` and `resolved` are helpers.
 
 mod dumped;
 mod joined;
@@ -22,7 +23,7 @@ use etcd_syncer::replay::offline::{MemberDir, Recovery};
 
 use crate::harness::Cluster;
 
-/// What these members' data directories are together.
+/// Opens the data directories of `members` as one `Recovery`.
 fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {
     let open =
         |member: &usize| -> Result<MemberDir> { Ok(MemberDir::open(cluster.data_dir(*member)?)?) };
@@ -30,7 +31,7 @@ fn recovery(cluster: &Cluster, members: &[usize]) -> Result<Recovery> {
     Ok(Recovery::of(dirs)?)
 }
 
-/// A checkpoint of an empty standby.
+/// The checkpoint of an empty standby.
 fn at_the_beginning(primary: ClusterId) -> Checkpoint {
     Checkpoint {
         member: MemberId(1),
@@ -38,7 +39,8 @@ fn at_the_beginning(primary: ClusterId) -> Checkpoint {
     }
 }
 
-/// The entries that a stopped member's own log marks as committed: all, after a clean stop.
+/// Returns the entries that a stopped member's WAL marks as committed: all of them after a clean
+/// shutdown.
 fn committed_entries(path: &Path) -> Result<Vec<Entry>> {
     let wal = Wal::open(wal::locate(path)?)?;
     let entries = wal.entries(wal.first(), wal.commit())?;

@@ -1,4 +1,5 @@
-//! Damaged files of real members: an error that says what is wrong, or the right answer.
+//! Fuzzes the readers of WAL and snap files with damaged copies of real files. Each read must
+//! either fail or return correct data.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +13,11 @@ use fastrand::Rng;
 use crate::harness::{Cluster, Version, Workload, on};
 
 const FILES: usize = 1000;
-/// What all mutations of a kind may add to the memory of this process.
+/// How much all mutations of one file may raise the peak memory of the test process.
 const MEMORY_KIB: u64 = 200 << 10;
 const EACH: Duration = Duration::from_secs(2);
 
-/// Changes a file, and says whether it may look as if it had never been longer.
+/// Damages a file at random. Returns whether the result may look like an intact, shorter file.
 fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) -> bool {
     let mut shorter = false;
     for _ in 0..random.usize(1..=3) {
@@ -42,7 +43,8 @@ fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) -> bool {
                 bytes[sector..end].fill(0);
             }
             5 => {
-                // A length, perhaps: small, of the file's size, or beyond everything.
+                // Overwrite what may be a length field with a small value, one within the file's
+                // size, or any value.
                 let length = match random.usize(..3) {
                     0 => random.u64(..64),
                     1 => random.u64(..bytes.len() as u64),
@@ -70,7 +72,7 @@ fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) -> bool {
     shorter
 }
 
-/// The most memory that this process ever had.
+/// The peak resident memory of the test process.
 fn peak_kib() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -78,7 +80,7 @@ fn peak_kib() -> Result<u64> {
     Ok(digits.trim().parse()?)
 }
 
-/// Runs `check` on mutated copies of `file`, and returns how often it said true.
+/// Runs `check` on mutated copies of `file`, and returns how many it accepted.
 fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -> Result<usize> {
     let mut random = Rng::with_seed(seed);
     let before = peak_kib()?;
@@ -95,13 +97,13 @@ fn each(seed: u64, file: &[u8], check: impl Fn(Vec<u8>, bool) -> Result<bool>) -
             started.elapsed()
         );
     }
-    // What the system counts is not exact: it may fall.
+    // The kernel's figure is approximate, and can decrease.
     let more = peak_kib()?.saturating_sub(before);
     ensure!(more < MEMORY_KIB, "{more} KiB more");
     Ok(accepted)
 }
 
-/// Files of a stopped member: its log without most of the zeros at its end, and a snapshot.
+/// Returns a stopped member's WAL file, without most of its trailing zeros, and a snap file.
 async fn files(version: Version) -> Result<(SegmentName, Vec<u8>, SnapName, Vec<u8>)> {
     let builder = Cluster::builder(version).no_fsync().snapshot_count(100);
     let mut cluster = builder.start().await?;
@@ -183,6 +185,6 @@ async fn mutated(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn damaged_files() -> Result<()> {
+async fn damaged_wal_and_snap_files_fail_or_are_read_correctly() -> Result<()> {
     on(&[Version::V3_4], mutated).await
 }

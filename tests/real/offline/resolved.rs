@@ -1,4 +1,5 @@
-//! What a primary holds, worked out from the log in its data directories.
+//! Computes a cluster's keys and leases from the WALs in its data directories, so that tests can
+//! compare them with what the running members return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use etcd_syncer::replay::offline::{Compared, Effects, Recovery};
 use super::at_the_beginning;
 use crate::harness::{Cluster, Keys, Stored, read_keys, read_leases};
 
-/// Keys, leases with granted TTL and attached keys, and the revision.
+/// The revision, the keys, and each lease with its granted TTL and attached keys.
 #[derive(Debug, PartialEq)]
 pub(super) struct Content {
     pub(super) revision: i64,
@@ -23,7 +24,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// As the members say.
+    /// Reads the content from the running cluster.
     pub(super) async fn of_members(client: &Client) -> Result<Self> {
         let (revision, keys) = read_keys(client).await?;
         let leases = read_leases(client).await?.into_iter();
@@ -35,7 +36,7 @@ impl Content {
         })
     }
 
-    /// As the log says.
+    /// Computes the content by evaluating the log from its first entry.
     pub(super) fn of_log(cluster: &Cluster, recovery: &Recovery) -> Result<Self> {
         let release = cluster.binaries()?.version.clone();
         let entries = || recovery.after(&at_the_beginning(recovery.cluster()));

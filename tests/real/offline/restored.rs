@@ -1,4 +1,5 @@
-//! Members restored from a saved snapshot: what their log lacks, only the database has.
+//! Tests reading a WAL together with a saved snapshot, and a member restored from one, whose
+//! earlier data exists only in its database.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use super::at_the_beginning;
 use super::dumped::{dump, dump_json};
 use crate::harness::{Cluster, Version, Workload, on};
 
-/// Restores a saved snapshot as the one member of a new cluster.
+/// Restores a saved snapshot as the only member of a new cluster.
 async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {
     let binaries = cluster.binaries()?;
     let program = binaries.etcdutl.as_ref().unwrap_or(&binaries.etcdctl);
@@ -36,7 +37,7 @@ async fn check(version: Version) -> Result<()> {
     Workload::new(12).operations(300).run(&cluster).await?;
     cluster.stop(0).await?;
 
-    // Behind the saved state each entry did what it did when all are worked out from the first.
+    // Each entry after the snapshot must have the same effect as when the whole log is evaluated.
     let release = cluster.binaries()?.version.clone();
     let dir = cluster.data_dir(0)?;
     let args = ["wal", "--json", "--etcd-version", &release];
@@ -45,7 +46,8 @@ async fn check(version: Version) -> Result<()> {
     let behind = dump_json(&args, dir).await?;
     ensure!(behind.len() == whole.len());
     let mut compared = 0;
-    // 3.4 notes an index only when keys change: leases may be ahead of it until then.
+    // etcd 3.4 stores its consistent index only when keys change, so the snapshot's leases may be
+    // ahead of that index until the next put.
     let mut leases_are_ahead = version == Version::V3_4;
     let entry = |line: &&Value| line.get("index").is_some();
     for (one, other) in behind.iter().filter(entry).zip(whole.iter().filter(entry)) {
@@ -87,6 +89,6 @@ async fn check(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_restored_member() -> Result<()> {
+async fn wal_is_evaluated_from_a_snapshot_and_a_restore_is_detected() -> Result<()> {
     on(&[Version::V3_7], check).await
 }

@@ -1,4 +1,5 @@
-//! One member: stopped, killed, with a log of several files.
+//! Tests reading the data directory of a single member: after a shutdown, after a kill, and with a
+//! WAL of several files or etcd versions.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ async fn busy(version: Version) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Stops it, reads its folder, starts it again and compares; then the same with a kill under load.
+/// Stops the member, reads its data directory, restarts it and compares. Then repeats this with a
+/// kill under load.
 async fn stopped_and_killed(version: Version) -> Result<()> {
     let mut cluster = busy(version).await?;
     let applied = cluster.status(0).await?.raft_applied_index();
@@ -53,7 +55,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let acknowledged = load.ended().await?;
     ensure!(acknowledged.len() > 100, "{} puts", acknowledged.len());
     let found = recovery(&cluster, &[0])?;
-    // The only voter commits what it has.
+    // A sole voter commits every entry in its log.
     ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
     ensure!(found.bound() == found.dirs()[0].last().1);
     ensure!(found.undetermined().is_empty());
@@ -68,11 +70,11 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_member() -> Result<()> {
+async fn wal_of_a_stopped_or_killed_member_yields_its_content() -> Result<()> {
     on(&[Version::V3_4], stopped_and_killed).await
 }
 
-/// Writes more than one file takes.
+/// Writes more than fits in one WAL file.
 async fn cut(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version).no_fsync().start().await?;
     let client = cluster.client().await?;
@@ -94,14 +96,15 @@ async fn cut(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_log_of_two_files() -> Result<()> {
+async fn wal_of_two_files_is_read() -> Result<()> {
     on(&[Version::V3_7], cut).await
 }
 
-/// One file with records of four releases.
+/// One WAL file contains records of all four etcd versions.
 #[tokio::test]
-async fn a_log_of_every_release() -> Result<()> {
-    // 3.6 does not start over what a health check of 3.4 writes, unless that is in a snapshot.
+async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
+    // etcd 3.6 does not start if it has to replay the entries of 3.4's health check, so a snapshot
+    // must cover them.
     let builder = Cluster::builder(Version::V3_4).snapshot_count(40);
     let mut cluster = builder.no_fsync().start().await?;
     for version in Version::ALL {
@@ -111,7 +114,7 @@ async fn a_log_of_every_release() -> Result<()> {
         let work = Workload::new(5).operations(100);
         let work = work.prefix(format!("{}/", version.minor()));
         work.run(&cluster).await?;
-        // The next release starts only once the cluster's version has followed.
+        // The next etcd version starts only after the cluster version has been raised.
         let wanted = format!("\"{}.0\"", version.minor());
         let address = cluster.client_endpoints()[0].replace("http://", "");
         eventually("the version rises", Duration::from_secs(20), async || {
@@ -132,7 +135,7 @@ async fn a_log_of_every_release() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_running_member_is_left_alone() -> Result<()> {
+async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let error = recovery(&cluster, &[0])
         .err()

@@ -1,4 +1,5 @@
-//! Three members, all lost at once, and what two or one of them can tell.
+//! Tests which entries can be proven committed from one, two or all data directories of a
+//! three-member cluster whose members were killed at once.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use super::recovery;
 use super::resolved::Content;
 use crate::harness::{Cluster, Version, Workload, on};
 
-/// Kills all of them under load. Any two must know all that was acknowledged, and each pair
-/// must agree with what the cluster holds that starts from these two alone.
+/// Kills all members under load. Any two data directories must contain every acknowledged write,
+/// and must agree with the cluster that restarts from only those two.
 async fn all_killed(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version)
         .members(3)
@@ -44,7 +45,7 @@ async fn all_killed(version: Version) -> Result<()> {
         }
         drop(everything);
         let ours = Content::of_log(&cluster, &recovery(&cluster, &pair)?)?;
-        // Only the better log of two can win.
+        // Of the two members, only the one with the more recent log can win the election.
         for member in pair {
             cluster.spawn(member)?;
         }
@@ -57,7 +58,8 @@ async fn all_killed(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// One of three decides nothing beyond what it knows, and hides nothing.
+/// Asserts that one directory of three yields only the entries up to its commit index, and lists
+/// all later ones as undetermined.
 fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
     ensure!(matches!(found.basis(), CommitEvidence::Known));
     let dir = &found.dirs()[0];
@@ -70,11 +72,12 @@ fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
 }
 
 #[tokio::test]
-async fn members() -> Result<()> {
+async fn any_two_of_three_members_contain_every_acknowledged_write() -> Result<()> {
     on(&[Version::V3_5], all_killed).await
 }
 
-/// A leader that is cut off writes what nobody else gets; when it comes back, that is replaced.
+/// A partitioned leader appends entries that no other member gets. They are overwritten when it
+/// rejoins.
 async fn overwritten(version: Version) -> Result<()> {
     let mut cluster = Cluster::builder(version)
         .members(3)
@@ -114,7 +117,8 @@ async fn overwritten(version: Version) -> Result<()> {
             cluster.client_endpoints()[others[1]].clone(),
         ])
         .await?;
-    // While it is away, its tail is still there, and the other two know better.
+    // The old leader is still down and has its uncommitted tail. The other two logs must take
+    // precedence.
     for other in &others {
         cluster.kill(*other)?;
     }
@@ -141,12 +145,12 @@ async fn overwritten(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_overwritten_tail() -> Result<()> {
+async fn uncommitted_tail_of_an_old_leader_is_not_recovered() -> Result<()> {
     on(&[Version::V3_5], overwritten).await
 }
 
 #[tokio::test]
-async fn directories_that_do_not_belong_together() -> Result<()> {
+async fn mismatched_data_directories_are_refused() -> Result<()> {
     let mut one = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let mut other = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     one.stop(0).await?;

@@ -1,4 +1,5 @@
-//! Wrong certificates and real members, before the learner is added.
+//! Tests the diagnosis of wrong peer certificates against real members, before the learner is
+//! added.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +16,7 @@ fn good() -> Wanted {
     Wanted::new(LEARNER, &["127.0.0.1"])
 }
 
-/// What is wrong with a certificate of the primary's own CA, and what is said of it.
+/// Invalid certificates from the primary's own CA, each with the expected message.
 fn wrong() -> Vec<(Wanted, &'static str)> {
     let now = SystemTime::now();
     let expired = Wanted {
@@ -51,11 +52,11 @@ fn wrong() -> Vec<(Wanted, &'static str)> {
 }
 
 #[tokio::test]
-async fn every_wrong_certificate_is_named_before_we_are_added() -> Result<()> {
+async fn wrong_certificates_are_reported_before_the_learner_is_added() -> Result<()> {
     on(&[Version::V3_7], name_wrong_certificates).await
 }
 
-/// One process goes through all of them: files are read again.
+/// One instance sees all the certificates, because it reloads the files.
 async fn name_wrong_certificates(version: Version) -> Result<()> {
     let primary = Cluster::builder(version).no_fsync();
     let primary = primary.secured(Login::Certificates);
@@ -66,7 +67,7 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
         from: SystemTime::now() + HOUR,
         ..good()
     };
-    // Later it would not take the place of one that is valid.
+    // This case comes first: a certificate that is not yet valid does not replace a valid one.
     security.issue_like(&early, LEARNER)?;
     let mut syncer = builder.spawn()?;
     let words = ["our certificate", "is not valid before"];
@@ -84,7 +85,7 @@ async fn name_wrong_certificates(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// A CA that the other side does not know, in either direction.
+/// Checks the message for a CA that the other side does not trust, in both directions.
 async fn name_strangers(security: &Security, syncer: &mut Syncer) -> Result<()> {
     let stranger = Authority::new("another CA")?;
     let folder = tempfile::tempdir()?;
@@ -102,7 +103,7 @@ async fn name_strangers(security: &Security, syncer: &mut Syncer) -> Result<()> 
 }
 
 #[tokio::test]
-async fn plain_http_and_tls_are_told_apart() -> Result<()> {
+async fn wrong_url_scheme_is_reported_for_plain_and_tls_members() -> Result<()> {
     let secured = one_member().secured(Login::Certificates);
     let (plain, secured) = tokio::try_join!(one_member().start(), secured.start())?;
     let other = |primary: &Cluster, from: &str, to: &str| {

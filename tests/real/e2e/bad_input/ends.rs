@@ -1,4 +1,5 @@
-//! Addresses and folders that are taken, and a standby that must not be written.
+//! Tests the errors at startup: an address or data directory that is in use, and a standby that
+//! must not be written to.
 
 use std::net::TcpListener;
 
@@ -11,7 +12,7 @@ use super::{assert_ends, assert_stops, assert_waits, pair, store_checkpoint};
 use crate::harness::{Syncer, read_keys};
 
 #[tokio::test]
-async fn what_is_taken_is_named() -> Result<()> {
+async fn address_or_data_directory_in_use_is_reported() -> Result<()> {
     let (primary, standby) = pair().await?;
     let builder = Syncer::builder(&primary, &standby)?;
     let address = builder.status_address();
@@ -43,7 +44,7 @@ async fn what_is_taken_is_named() -> Result<()> {
     let mut syncer = builder.spawn()?;
     let words = ["--data-dir", path, "another etcd-syncer", "another folder"];
     assert_ends(&mut syncer, 21, &words).await?;
-    // A lock does not outlive its process, however that ends.
+    // The lock on the data directory is released even if its process is killed.
     holder.kill()?;
     syncer.respawn()?;
     syncer
@@ -55,7 +56,7 @@ async fn what_is_taken_is_named() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_primary_is_no_standby_of_itself() -> Result<()> {
+async fn primary_is_refused_as_its_own_standby() -> Result<()> {
     let primary = super::one_member().start().await?;
     let builder = Syncer::builder(&primary, &primary)?;
     primary.add_learner(&builder.peer_url()).await?;
@@ -63,7 +64,7 @@ async fn the_primary_is_no_standby_of_itself() -> Result<()> {
     let cluster = format!("{:x}", primary.cluster_id().await?);
     let words = ["the same cluster", &cluster, "--standby-endpoints"];
     assert_ends(&mut syncer, 13, &words).await?;
-    // It need not let us in for that.
+    // This is detected from the URLs, without logging in to the cluster.
     let endpoints = primary.client_endpoints().join(",");
     syncer.respawn_with(["--primary-endpoints", &endpoints])?;
     let words = ["the same cluster", "both name", &endpoints];
@@ -84,9 +85,9 @@ fn checkpoint(primary: u64, member: u64, index: u64) -> Checkpoint {
     }
 }
 
-/// One standby after the other that this process must leave alone, and does.
+/// Tries several standby states that the instance must refuse without writing.
 #[tokio::test]
-async fn a_standby_that_is_not_ours_is_left_alone() -> Result<()> {
+async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()> {
     let (primary, standby) = pair().await?;
     let mut client = standby.client().await?;
     client.put("somebody's", "key", None).await?;
@@ -105,7 +106,7 @@ async fn a_standby_that_is_not_ours_is_left_alone() -> Result<()> {
 
     let ours = format!("{cluster:x}");
     let mut newer = checkpoint(cluster, us, 0).encode();
-    // The first field is the format.
+    // The first protobuf field is the format version.
     ensure!(newer[..2] == [8, 6], "{newer:?}");
     newer[1] = 7;
     for (stored, code, words) in [
@@ -128,7 +129,7 @@ async fn a_standby_that_is_not_ours_is_left_alone() -> Result<()> {
 }
 
 #[tokio::test]
-async fn standby_endpoints_that_cannot_be_right_are_named() -> Result<()> {
+async fn wrong_standby_endpoints_are_reported() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let waits = [
         (

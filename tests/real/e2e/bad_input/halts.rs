@@ -1,5 +1,4 @@
-//! What the stream cannot go on behind: named by index, kind and remedy, and shown until a person
-//! ends the process.
+//! Tests that a learner that needs a snapshot makes the leader send only one.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use anyhow::{Result, ensure};
 use super::{SOON, one_member};
 use crate::harness::{Cluster, Syncer, http_get, wait_same_keys_and_values};
 
-/// How many snapshots the member has begun to send.
+/// Sums the member's counters of successful, failed and in-flight snapshot transfers.
 async fn snapshots_sent(primary: &Cluster) -> Result<f64> {
     let address = primary.client_endpoints()[0].replace("http://", "");
     let metrics = http_get(&address, "/metrics").await?.body;
@@ -23,7 +22,7 @@ async fn snapshots_sent(primary: &Cluster) -> Result<f64> {
         + count("etcd_network_snapshot_send_inflights_total{"))
 }
 
-/// The leader must not send its database again and again.
+/// The leader must not send its database repeatedly.
 #[tokio::test]
 async fn a_snapshot_that_is_needed_is_sent_once() -> Result<()> {
     let primary = one_member().snapshot_count(50).catch_up_entries(10);
@@ -43,7 +42,7 @@ async fn a_snapshot_that_is_needed_is_sent_once() -> Result<()> {
     client.put("behind it", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, SOON).await?;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    // A transfer counts when it begins and when it has ended.
+    // One transfer can count twice: as in flight and as finished.
     let sent = snapshots_sent(&primary).await?;
     ensure!((1.0..=2.0).contains(&sent), "{sent} snapshots");
     Ok(())

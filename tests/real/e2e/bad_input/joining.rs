@@ -1,4 +1,5 @@
-//! Until the primary lists us.
+//! Tests mistakes and outages in the joining phase, before the primary lists the learner as a
+//! member.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -7,7 +8,7 @@ use super::{SOON, assert_ends, assert_stops, assert_waits, one_member, pair, wai
 use crate::harness::{Cluster, Syncer, Version};
 
 #[tokio::test]
-async fn client_urls_as_peer_urls_end_it() -> Result<()> {
+async fn exits_when_client_urls_are_passed_as_peer_urls() -> Result<()> {
     let (primary, standby) = pair().await?;
     let mut syncer = Syncer::builder(&primary, &standby)?
         .primary_peer_urls(primary.client_endpoints())
@@ -37,7 +38,7 @@ async fn a_primary_that_is_down_is_waited_for() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_stop_while_waiting_is_obeyed() -> Result<()> {
+async fn shuts_down_on_sigterm_while_joining() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
     assert_waits(&mut syncer, "joining", &["member add"]).await?;
@@ -49,7 +50,7 @@ async fn a_stop_while_waiting_is_obeyed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn urls_of_two_clusters_end_it() -> Result<()> {
+async fn exits_when_peer_urls_belong_to_two_clusters() -> Result<()> {
     let (primary, other) = pair().await?;
     let standby = one_member().start().await?;
     let urls = [primary.peer_urls(), other.peer_urls()].concat();
@@ -68,7 +69,7 @@ async fn urls_of_two_clusters_end_it() -> Result<()> {
 }
 
 #[tokio::test]
-async fn client_urls_of_another_cluster_end_it() -> Result<()> {
+async fn exits_when_primary_endpoints_belong_to_another_cluster() -> Result<()> {
     let (primary, other) = pair().await?;
     let standby = one_member().start().await?;
     let ids = [primary.cluster_id().await?, other.cluster_id().await?].map(|id| format!("{id:x}"));
@@ -86,9 +87,9 @@ async fn client_urls_of_another_cluster_end_it() -> Result<()> {
     assert_ends(&mut syncer, 11, &words).await
 }
 
-/// The message names a command; whoever runs it, as it stands, is done.
+/// The message contains a command, which must add the learner when run unchanged.
 #[tokio::test]
-async fn the_command_that_adds_us_is_shown_and_right() -> Result<()> {
+async fn suggested_member_add_command_works() -> Result<()> {
     let (primary, standby) = pair().await?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
     let cluster = format!("{:x}", primary.cluster_id().await?);
@@ -108,7 +109,7 @@ async fn the_command_that_adds_us_is_shown_and_right() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_voter_is_told_apart() -> Result<()> {
+async fn halts_when_added_as_a_voter() -> Result<()> {
     let primary = Cluster::builder(Version::V3_7)
         .members(3)
         .no_fsync()

@@ -1,4 +1,5 @@
-//! Mistakes with an existing learner or user: the message names the cause, and its remedy works.
+//! Tests mistakes with an existing learner or user: the message must state the cause, and its
+//! remedy must work.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -9,7 +10,7 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// The last check of the learner by `attach`.
+/// Runs `attach --dry-run` and returns its last check of the learner.
 async fn learner_check(
     primary: &Cluster,
     standby: &Cluster,
@@ -34,10 +35,10 @@ async fn learner_check(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn attach_finds_a_learner_that_lacks_a_url_or_served_another_stream() -> Result<()> {
+async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> Result<()> {
     let (primary, standby) = pair().await?;
     let builder = Syncer::builder(&primary, &standby)?;
-    // Found in another spelling than it was added with.
+    // The learner must be found although its URL was added in a different spelling.
     let url = builder.peer_url().replace("127.0.0.1", "localhost");
     primary
         .add_learner(&url.replace("localhost", "LocalHost"))
@@ -78,7 +79,7 @@ async fn attach_finds_a_learner_that_lacks_a_url_or_served_another_stream() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promotion_ends_a_halted_process() -> Result<()> {
+async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     let standby = Cluster::builder(Version::V3_6)
         .no_fsync()
         .secured(Login::Passwords);
@@ -98,11 +99,11 @@ async fn a_promotion_ends_a_halted_process() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_byte_order_mark_is_no_part_of_a_password_and_a_blank_is_named() -> Result<()> {
+async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result<()> {
     let standby = one_member().start().await?;
     let mut auth = standby.client().await?.auth_client();
     auth.role_add("root").await?;
-    // Earlier releases created their user with the mark.
+    // Earlier releases of etcd-syncer created their user with the byte order mark in the password.
     for (user, password) in [("root", "word"), ("earlier", "\u{feff}word")] {
         auth.user_add(user, password, None).await?;
         auth.user_grant_role(user, "root").await?;

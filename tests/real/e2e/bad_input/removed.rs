@@ -1,4 +1,5 @@
-//! A learner that the primary takes out again, and a stream that somebody else takes over.
+//! Tests membership changes that remove the learner or that etcd rejects, and a second writer that
+//! takes over the stream.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::{assert_waits, pair, store_checkpoint, stored_checkpoint, streaming, 
 use crate::harness::{Syncer, wait_same_keys_and_values};
 
 #[tokio::test]
-async fn the_entry_that_removes_us_ends_it() -> Result<()> {
+async fn exits_when_the_learner_is_removed() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let (mut syncer, learner) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     primary.client().await?.put("last", "words", None).await?;
@@ -20,14 +21,14 @@ async fn the_entry_that_removes_us_ends_it() -> Result<()> {
     let log = syncer.log()?;
     ensure!(code == Some(17), "{code:?}: {log}");
     ensure!(log.contains("was removed from the primary"), "{log}");
-    // Started again, it is not listed: somebody may add it again.
+    // After a restart the learner is not a member, so the instance waits to be added again.
     syncer.respawn()?;
     assert_waits(&mut syncer, "joining", &["member add", "--learner"]).await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_removal_while_it_sleeps_ends_it_when_it_wakes() -> Result<()> {
+async fn exits_when_the_learner_was_removed_while_paused() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let (mut syncer, learner) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     syncer.pause()?;
@@ -42,13 +43,13 @@ async fn a_removal_while_it_sleeps_ends_it_when_it_wakes() -> Result<()> {
     Ok(())
 }
 
-/// A conf change is in the log before etcd validates it.
+/// etcd appends a conf change to the raft log first, and validates it only when applying it.
 #[tokio::test]
-async fn members_that_the_primary_refuses_do_not_count() -> Result<()> {
+async fn conf_changes_that_the_primary_rejects_are_ignored() -> Result<()> {
     let (primary, standby) = pair().await?;
     let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     wait_same_keys_and_values(&primary, &standby, Duration::from_secs(10)).await?;
-    // From the checkpoint on, which has no URLs.
+    // Restart, so that the membership comes from the checkpoint, which stores no peer URLs.
     syncer.respawn()?;
     wait_streaming(&mut syncer).await?;
     let mut client = primary.client().await?;
@@ -71,9 +72,9 @@ async fn members_that_the_primary_refuses_do_not_count() -> Result<()> {
     Ok(())
 }
 
-/// Somebody moves the checkpoint, as a second process on the stream would.
+/// The test advances the checkpoint, as a second instance of the stream would.
 #[tokio::test]
-async fn another_writer_ends_it() -> Result<()> {
+async fn exits_when_another_writer_advances_the_checkpoint() -> Result<()> {
     let (primary, standby) = pair().await?;
     let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     wait_streaming(&mut syncer).await?;

@@ -1,11 +1,12 @@
-//! What misled people once, word for word; and every command that is named works as it stands there.
+//! Tests the exact text of messages for easily misread mistakes. Each command that they suggest
+//! must work when pasted.
 
 use anyhow::{Context, Result, ensure};
 
 use super::{SOON, assert_ends, assert_says, one_member, pair, run, wait_streaming};
 use crate::harness::{Cluster, PASSWORD, Syncer, Version, attach, paste};
 
-/// What the process waits for, in the words of the status page.
+/// Waits until the joining instance reports what it is waiting for, and returns that text.
 async fn waits(syncer: &mut Syncer) -> Result<String> {
     let says_why = |status: &serde_json::Value| {
         let why = status["waiting_for"].as_str().unwrap_or_default();
@@ -16,7 +17,7 @@ async fn waits(syncer: &mut Syncer) -> Result<String> {
     Ok(why.context("no reason")?.to_owned())
 }
 
-/// The last line with these words, of a process that ends.
+/// Waits until the instance exits with `code`, and returns the last log line that contains `words`.
 async fn ended(syncer: &mut Syncer, code: i32, words: &str) -> Result<String> {
     assert_ends(syncer, code, &[]).await?;
     let log = syncer.log()?;
@@ -25,7 +26,7 @@ async fn ended(syncer: &mut Syncer, code: i32, words: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn urls_that_are_not_ours() -> Result<()> {
+async fn wrong_peer_urls_are_explained_with_a_working_remedy() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let folder = tempfile::tempdir()?;
     let (theirs, standby_url) = (&primary.peer_urls()[0], &standby.client_endpoints()[0]);
@@ -62,7 +63,7 @@ async fn urls_that_are_not_ours() -> Result<()> {
     ensure!(!why.contains("quorum"), "{why}");
     syncer.kill()?;
 
-    // The learner was added by another name of this host.
+    // The learner was added under another name of this host.
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
     let ours = syncer.peer_url();
     let other = ours.replace("127.0.0.1", "localhost");
@@ -98,7 +99,7 @@ async fn urls_that_are_not_ours() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_stream_of_another_name() -> Result<()> {
+async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     let (mut primary, standby) = pair().await?;
     let mut first = attach(&primary, &standby, &[]).await?;
     first.terminate()?;
@@ -108,7 +109,7 @@ async fn a_stream_of_another_name() -> Result<()> {
     let url = &standby.client_endpoints()[0];
     let standby_url = format!("--standby-endpoints={url}");
     let data = primary.data_dir(0)?.display().to_string();
-    // Whoever replays what is left forgets the name.
+    // The operator forgets `--stream` when replaying the primary's data directory.
     let args = ["replay", &standby_url, "--data-dir", &data];
     let output = run(folder.path(), &args, &[]).await?;
     ensure!(output.status.code() == Some(14), "{output:?}");
@@ -142,7 +143,7 @@ async fn with_auth(version: Version) -> Result<Cluster> {
 }
 
 #[tokio::test]
-async fn a_primary_that_asks_for_a_user() -> Result<()> {
+async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> {
     let (primary, standby) = tokio::try_join!(with_auth(Version::V3_7), one_member().start())?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
     let why = waits(&mut syncer).await?;
@@ -156,16 +157,16 @@ async fn a_primary_that_asks_for_a_user() -> Result<()> {
     wait_streaming(&mut syncer).await?;
     syncer.kill()?;
 
-    // It need not let us in to be known as the primary.
+    // The standby is recognized as the primary without logging in to it.
     let mut syncer = Syncer::builder(&primary, &primary)?.spawn()?;
     let words = "primary and standby are the same cluster";
     let said = ended(&mut syncer, 13, words).await?;
     assert_says(&said, &["--standby-endpoints must name another one"])
 }
 
-/// Up to these releases a changed URL makes a voter of a learner.
+/// Before 3.5.31 and 3.6.12, `member update` turns a learner into a voter.
 #[tokio::test]
-async fn a_learner_that_must_not_be_updated() -> Result<()> {
+async fn remove_and_add_is_suggested_where_member_update_is_unsafe() -> Result<()> {
     let primary = Cluster::builder(Version::V3_4).no_fsync();
     let (primary, standby) = tokio::try_join!(primary.start(), one_member().start())?;
     let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;

@@ -1,5 +1,5 @@
-//! Keys and passwords that stand where they cannot be read: nothing that the program prints has a
-//! word of them.
+//! Tests that private keys and passwords never appear in the output, even when they are malformed
+//! or passed in the wrong place.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use super::run;
 use crate::harness::{Authority, LEARNER, Wanted};
 
-/// What must not be seen, in letters that every kind of file may hold.
+/// The canary. It uses only characters that are valid in every file format under test.
 const SECRET: &str = "c4naryc4nary";
 
 const RUN: [&str; 5] = [
@@ -20,14 +20,14 @@ const RUN: [&str; 5] = [
 ];
 const STANDBY: &str = "--standby-endpoints=127.0.0.1:3";
 
-/// It refuses, says `words`, and nowhere the secret, neither as text nor as numbers.
+/// Asserts that the command fails and prints `words`, but not the secret as text, bytes or Base64.
 async fn assert_hidden(
     folder: &Path,
     args: &[&str],
     envs: &[(&str, &str)],
     words: &str,
 ) -> Result<()> {
-    // Reached only by a configuration that was accepted.
+    // The data directory is a file, so the command also fails if the configuration is accepted.
     std::fs::write(folder.join("occupied"), "")?;
     let output = run(folder, args, envs).await?;
     let said = [output.stdout, output.stderr].concat();
@@ -48,7 +48,7 @@ async fn assert_hidden(
     Ok(())
 }
 
-/// Files that were meant to be in PEM.
+/// Malformed PEM files that contain the secret.
 fn malformed() -> Vec<String> {
     let body = SECRET.repeat(4);
     let (begin, end) = ("-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----");
@@ -68,7 +68,7 @@ fn malformed() -> Vec<String> {
     ]
 }
 
-/// The options of each link: the URL that wants TLS, and its certificate, key and CA.
+/// For each kind of connection: an address option, then the options for certificate, key and CA.
 const LINKS: [[&str; 4]; 4] = [
     [
         "--primary-peer-urls=https://127.0.0.1:1",
@@ -113,7 +113,8 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
                 format!("{ca_option}=ca.crt"),
             ];
             for (place, option) in [cert_option, key_option, ca_option].iter().enumerate() {
-                // All files for one link, and for the others one of each kind.
+                // Try every file for the standby's options, and a third of the files for each other
+                // option.
                 if url != LINKS[1][0] && number % 3 != place {
                     continue;
                 }
@@ -235,9 +236,9 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
     Ok(())
 }
 
-/// A comma in a password splits it.
+/// Includes passwords with a comma, at which a list of URLs is split.
 #[tokio::test]
-async fn a_url_with_a_login_is_refused_and_not_repeated() -> Result<()> {
+async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let run = [&RUN[..], &[STANDBY]].concat();
     for option in [

@@ -1,4 +1,4 @@
-//! A standby that fails, is full or takes less than was thought.
+//! Tests a standby that is down, is out of space, or has lower request limits than the primary.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn with_standby(args: &[&str]) -> Result<(Cluster, Cluster)> {
     tokio::try_join!(one_member().start(), standby.start())
 }
 
-/// Puts `numbers` as the values of 20 keys, one after the other.
+/// Writes each of `numbers` as a value, cycling through 20 keys.
 async fn count(mut client: Client, numbers: std::ops::Range<u32>) -> Result<()> {
     for number in numbers {
         let key = format!("count/{:02}", number % 20);
@@ -30,7 +30,8 @@ async fn count(mut client: Client, numbers: std::ops::Range<u32>) -> Result<()> 
     Ok(())
 }
 
-/// Every state of every key was written once: both sides count the same versions.
+/// Asserts that each write was replicated exactly once: every key has the same version on both
+/// sides.
 async fn assert_each_state_once(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let (_, ours) = read_keys(&primary.client().await?).await?;
     let (_, theirs) = read_keys(&standby.client().await?).await?;
@@ -46,7 +47,7 @@ async fn assert_each_state_once(primary: &Cluster, standby: &Cluster) -> Result<
 }
 
 #[tokio::test]
-async fn a_lost_quorum_is_waited_for_and_nothing_is_lost_or_doubled() -> Result<()> {
+async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()> {
     let standby = Cluster::builder(Version::V3_7).members(3).no_fsync();
     let (primary, mut standby) = tokio::try_join!(one_member().start(), standby.start())?;
     let builder = Syncer::builder(&primary, &standby)?.args([
@@ -93,7 +94,7 @@ async fn a_standby_that_is_down_at_first_is_waited_for() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_full_standby_is_named_with_the_remedy_and_waited_for() -> Result<()> {
+async fn full_standby_is_reported_and_replication_resumes_afterwards() -> Result<()> {
     let (primary, standby) = with_standby(&["--quota-backend-bytes=4194304"]).await?;
     let builder = Syncer::builder(&primary, &standby)?.args(["--batch-bytes-max=200000"]);
     let (mut syncer, _) = streaming(&primary, builder).await?;
@@ -124,10 +125,10 @@ async fn a_full_standby_is_named_with_the_remedy_and_waited_for() -> Result<()> 
 }
 
 #[tokio::test]
-async fn what_is_too_large_for_the_standby_is_split_and_then_halts() -> Result<()> {
+async fn oversized_batch_is_split_and_oversized_entry_halts() -> Result<()> {
     let (primary, standby) = with_standby(&["--max-request-bytes=100000"]).await?;
     let mut client = primary.client().await?;
-    // After the first 100 entries etcd 3.7 cuts the first one off its log.
+    // Stay below 100 entries, after which etcd 3.7 compacts the start of its raft log.
     for number in 0..60 {
         let key = format!("small/{number}");
         client.put(key, vec![0; 8000], None).await?;
@@ -144,7 +145,7 @@ async fn what_is_too_large_for_the_standby_is_split_and_then_halts() -> Result<(
     let entry = format!("entry {index} does not fit");
     let words = [&entry, "--max-request-bytes", "on the standby"];
     assert_halts(&mut syncer, 19, &words).await?;
-    // What came before it is there.
+    // Every entry before the oversized one was replicated.
     let mut client = standby.client().await?;
     ensure!(client.get("before", None).await?.count() == 1, "lost");
     ensure!(stored_checkpoint(&mut client).await?.index.0 == index - 1);
@@ -174,7 +175,7 @@ fn revisions(keys: &Keys, prefix: &str) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn short_operation_lists_are_nested_and_too_long_a_revision_halts() -> Result<()> {
+async fn low_max_txn_ops_nests_writes_and_oversized_revision_halts() -> Result<()> {
     let (primary, standby) = with_standby(&["--max-txn-ops=12"]).await?;
     put_at_once(&primary, "first", 27).await?;
     let mut client = primary.client().await?;
@@ -205,10 +206,9 @@ async fn short_operation_lists_are_nested_and_too_long_a_revision_halts() -> Res
     Ok(())
 }
 
-/// Stopped in the middle of work, the standby holds what the primary held at the revision that the
-/// checkpoint names.
+/// After a shutdown under load, the standby must equal the primary at the checkpoint's revision.
 #[tokio::test]
-async fn a_stop_under_load_leaves_a_whole_prefix() -> Result<()> {
+async fn shutdown_under_load_leaves_a_consistent_prefix() -> Result<()> {
     let (primary, standby) = pair().await?;
     let (mut syncer, _) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     let counting = tokio::spawn(count(primary.client().await?, 0..1500));

@@ -1,4 +1,4 @@
-//! `etcd-syncer status`.
+//! Tests the output and exit codes of `etcd-syncer status`.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::harness::{
 };
 
 #[tokio::test]
-async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
+async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
     let (primary, standby) = pair().await?;
     let (syncer, learner) = streaming(&primary, Syncer::builder(&primary, &standby)?).await?;
     let folder = tempfile::tempdir()?;
@@ -36,7 +36,7 @@ async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
     assert_says(&text, &lines)?;
     ensure!(!text.contains("WARNING"), "{text}");
 
-    // The address can come from the environment as well.
+    // The address can also come from the environment.
     let env = [("ETCD_SYNCER_LISTEN_STATUS", address.as_str())];
     let output = run(folder.path(), &["status", "--json"], &env).await?;
     ensure!(output.status.success(), "{output:?}");
@@ -58,7 +58,7 @@ async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
         "{shown}"
     );
 
-    // As `| head` leaves it.
+    // Stdout is a closed pipe, as after `| head` has exited.
     let watch = [&args[..], &["--watch"]].concat();
     for args in [
         &args[..],
@@ -83,7 +83,7 @@ async fn status_shows_a_running_process_as_text_and_as_json() -> Result<()> {
     Ok(())
 }
 
-/// Waits until `status` ends with this code, and says all of these words.
+/// Waits until `status` exits with `code` and prints all of `words`.
 async fn assert_shows(args: &[&str], code: i32, words: &[&str]) -> Result<()> {
     let (folder, args) = (tempfile::tempdir()?, [&["status"], args].concat());
     let shows = eventually("status shows it", SOON, async || {
@@ -134,7 +134,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
         "1 key, no difference",
     ];
     assert_shows(&[&ours, &writer], 0, &words).await?;
-    // The headroom counts from the primary's own flag.
+    // The headroom is derived from the primary's flag for catch-up entries.
     assert_shows(&[&writer], 0, &["70,000 entries"]).await?;
 
     for replica in [&mut two, &mut one] {
@@ -164,7 +164,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
 }
 
 #[tokio::test]
-async fn status_of_nobody_says_where_it_looked() -> Result<()> {
+async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let address = format!("127.0.0.1:{}", free_port()?);
     let args = ["status", "--listen-status", &address];

@@ -1,4 +1,5 @@
-//! Options as people write them, seen through `etcd-syncer config`, which connects to nothing.
+//! Tests how option values are parsed from flags, variables and the configuration file. Uses
+//! `etcd-syncer config`, which opens no connection.
 
 use anyhow::{Context, Result, ensure};
 
@@ -6,7 +7,7 @@ use super::{assert_says, run};
 
 const SAMPLE: &str = include_str!("../../../../deploy/etcd-syncer.yaml");
 
-/// The settings that it prints, or its message if it refuses them.
+/// Runs `config`. Returns the printed settings, or the error message if they are refused.
 async fn config(
     file: impl AsRef<[u8]>,
     flags: &[&str],
@@ -35,13 +36,13 @@ fn accepted(outcome: Result<String, String>) -> Result<String> {
     outcome.map_err(anyhow::Error::msg)
 }
 
-/// Without the sources.
+/// Returns the printed settings without the comments that state their sources.
 fn values(printed: &str) -> Vec<&str> {
     let lines = printed.lines().filter_map(|line| line.rsplit_once(" # "));
     lines.map(|(setting, _)| setting.trim_end()).collect()
 }
 
-/// The outcomes of one value as a flag, as a variable, and in line 1 of the file.
+/// Passes one value as a flag, as a variable, and in line 1 of the file, and returns each outcome.
 async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 3]> {
     let needed = [
         "primary-peer-urls",
@@ -62,7 +63,7 @@ async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 
 }
 
 #[tokio::test]
-async fn values_are_understood() -> Result<()> {
+async fn common_spellings_of_values_are_accepted() -> Result<()> {
     let both = "http://a:1,http://b:2";
     for (name, typed, meant) in [
         ("lock-ttl", "300 S", "5m"),
@@ -148,7 +149,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     }
     let of_kubernetes = "SERVICE_HOST SERVICE_PORT_PEER PORT PORT_2390_TCP_ADDR STANDBY_PORT";
     let of_ours = "REPLICA_PEER_URLS STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
-    // A script passes its own STREAMS on as a flag.
+    // `STREAMS` resembles `STREAM`, but a script may use it for itself and pass `--stream`.
     let names = [of_kubernetes, of_ours, "VERSION OPTS STREAMS"];
     let names: Vec<String> = names
         .iter()
@@ -161,7 +162,7 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_sample_means_the_same_however_it_is_saved() -> Result<()> {
+async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<()> {
     let plain = accepted(config(SAMPLE, &[], &[]).await?)?;
     let windows = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
     let variants: [Vec<u8>; _] = [
@@ -178,7 +179,7 @@ async fn the_sample_means_the_same_however_it_is_saved() -> Result<()> {
         SAMPLE
             .replace("batch-ops-max: 1000", "\"batch-ops-max\" : '1000'")
             .into(),
-        // Its own output.
+        // The output of `config` must itself be a valid configuration file.
         plain.clone().into(),
     ];
     for (number, variant) in variants.iter().enumerate() {
@@ -189,7 +190,7 @@ async fn the_sample_means_the_same_however_it_is_saved() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_mistake_in_the_file_is_named_with_its_line() -> Result<()> {
+async fn config_file_error_is_reported_with_its_line() -> Result<()> {
     for (second, cause) in [
         (&b"stream: b"[..], "stream is given twice"),
         (b"standby-endpoints:", "standby-endpoints has no value"),
@@ -208,7 +209,7 @@ async fn a_mistake_in_the_file_is_named_with_its_line() -> Result<()> {
 }
 
 #[tokio::test]
-async fn each_setting_has_its_source() -> Result<()> {
+async fn config_prints_the_source_of_each_setting() -> Result<()> {
     let envs = [
         ("ETCD_SYNCER_LOCK_TTL", "7s"),
         ("ETCD_SYNCER_STANDBY_PASSWORD", "hunter2"),

@@ -1,4 +1,4 @@
-//! The command line, the environment and the file: everything that is wrong in them ends with 64.
+//! Tests usage errors in flags, environment variables and the configuration file. All exit with 64.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use super::{assert_says, run};
 
 const USAGE: i32 = 64;
-/// The data directory is a file: reached only by a configuration that was accepted.
+/// The exit code for a data directory that is a file. It proves that the configuration was
+/// accepted.
 const DATA_DIR: i32 = 21;
 
 const NEEDED: [(&str, &str); 4] = [
@@ -17,7 +18,8 @@ const NEEDED: [(&str, &str); 4] = [
     ("standby-endpoints", "127.0.0.1:3"),
 ];
 
-/// `run` with everything that is needed, but for what `changes` replace or, if none, leave out.
+/// Returns the arguments of `run` with all required options. `changes` sets options, or omits those
+/// with the value `None`.
 fn flags(changes: &[(&str, Option<&str>)]) -> Vec<String> {
     let mut args = vec!["run".to_owned()];
     for (option, value) in NEEDED {
@@ -50,7 +52,7 @@ async fn assert_code(
 }
 
 #[tokio::test]
-async fn a_wrong_option_is_named_with_what_would_be_right() -> Result<()> {
+async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for (option, value, words) in [
         (
@@ -131,7 +133,7 @@ async fn a_wrong_option_is_named_with_what_would_be_right() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_url_with_tls_needs_to_know_whom_to_trust() -> Result<()> {
+async fn https_url_requires_a_trusted_ca() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let url = "https://127.0.0.1:9";
     for (option, needed) in [
@@ -148,9 +150,9 @@ async fn a_url_with_tls_needs_to_know_whom_to_trust() -> Result<()> {
     Ok(())
 }
 
-/// Prefixes that are good by themselves and not together; flags, the environment and the file alike.
+/// Covers prefixes that are valid alone but conflict, from flags, the environment and the file.
 #[tokio::test]
-async fn prefixes_that_cannot_be_meant_together_are_named() -> Result<()> {
+async fn conflicting_prefixes_are_reported() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let together = |rest: &[(&'static str, &'static str)]| {
         let rest = rest.iter().map(|(option, value)| (*option, Some(*value)));
@@ -193,7 +195,7 @@ async fn prefixes_that_cannot_be_meant_together_are_named() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_missing_or_unknown_option_is_named() -> Result<()> {
+async fn missing_or_unknown_option_is_reported() -> Result<()> {
     let folder = tempfile::tempdir()?;
     for (option, _) in NEEDED {
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
@@ -215,7 +217,7 @@ async fn a_missing_or_unknown_option_is_named() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_wrong_file_is_named_with_the_place() -> Result<()> {
+async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("syncer.yaml");
     let args = flags(&[("config", file.to_str())]);
@@ -245,7 +247,7 @@ async fn a_wrong_file_is_named_with_the_place() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_file_has_lists_as_text_with_commas_or_as_lists() -> Result<()> {
+async fn config_file_accepts_comma_separated_and_yaml_lists() -> Result<()> {
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("occupied"), "")?;
     let file = folder.path().join("syncer.yaml");
@@ -268,7 +270,7 @@ async fn a_file_has_lists_as_text_with_commas_or_as_lists() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_flag_counts_more_than_the_environment_and_that_more_than_the_file() -> Result<()> {
+async fn flags_override_the_environment_which_overrides_the_file() -> Result<()> {
     let folder = tempfile::tempdir()?;
     std::fs::write(
         folder.path().join("syncer.yaml"),

@@ -1,4 +1,4 @@
-//! A primary that is lost while its snapshot is being installed in the standby.
+//! Tests `replay` for a primary that is lost while its snapshot is being installed in the standby.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// It takes a while to write them one by one.
+/// Enough keys that writing them one by one leaves time to interrupt the installation.
 const KEYS: usize = 3_000;
 const SOON: Duration = Duration::from_secs(30);
 
@@ -34,7 +34,7 @@ async fn is_between(standby: &Cluster) -> Result<bool> {
     Ok(found.is_some_and(|found| found.phase != Phase::Streaming))
 }
 
-/// Kills the process as soon as it has begun to write a snapshot.
+/// Kills the instance soon after it has started to install a snapshot.
 async fn killed_half_way(syncer: &mut Syncer, standby: &Cluster) -> Result<()> {
     let begun = eventually("some of the keys", SOON, async || {
         let held = keys(standby).await?;
@@ -68,7 +68,7 @@ async fn halfway(version: Version) -> Result<()> {
             .await?;
     }
     Workload::new(32).operations(500).run(&primary).await?;
-    // A transaction for each key.
+    // The tiny batch limit forces one transaction per key.
     let builder = Syncer::builder(&primary, &standby)?;
     let builder = builder.args(["--batch-bytes-max", "20"]);
     primary.add_learner(&builder.peer_url()).await?;
@@ -79,7 +79,7 @@ async fn halfway(version: Version) -> Result<()> {
     let data_dir = path(primary.data_dir(0)?)?.to_owned();
     let args = ["--data-dir", &data_dir, "--primary-version", &release];
 
-    // The log alone says nothing of the keys before.
+    // The WAL alone cannot finish the installation: it does not contain the earlier keys.
     let wal = format!("{data_dir}/member/wal");
     let alone = ["--data-dir", &wal, "--primary-version", &release];
     let words = ["between two states", "--data-dir"];
@@ -100,7 +100,7 @@ async fn halfway(version: Version) -> Result<()> {
     assert_same_keys_and_values(&primary, &standby).await?;
     assert_same_state(&Dump::read(dump.as_ref())?, &primary).await?;
 
-    // The stream goes on behind it, with the entries.
+    // Replication resumes from the raft log, after the replayed entries.
     syncer.respawn()?;
     let client = primary.client().await?;
     client.kv_client().put("later", "", None).await?;
@@ -109,7 +109,7 @@ async fn halfway(version: Version) -> Result<()> {
     syncer.kill()?;
     primary.stop(0).await?;
 
-    // Whatever else is in the standby, it becomes the primary's copy again.
+    // After `resync`, a replay makes the standby equal to the primary, whatever keys it contains.
     let mut theirs = standby.client().await?;
     for key in keys(&standby).await?.into_iter().step_by(3) {
         theirs.delete(key, None).await?;
@@ -128,6 +128,6 @@ async fn halfway(version: Version) -> Result<()> {
 }
 
 #[tokio::test]
-async fn lost_in_an_installation() -> Result<()> {
+async fn replay_completes_an_interrupted_snapshot_installation() -> Result<()> {
     on(&[Version::V3_5], halfway).await
 }

@@ -1,4 +1,4 @@
-//! Captured logs.
+//! Tests `replay` of a log that `run --capture` recorded.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn captured(version: Version) -> Result<()> {
     let mut syncer = attach(&primary, &standby, &["--capture", file]).await?;
     let work = Workload::new(12).operations(1_000);
     let working = tokio::spawn(work.run_on(primary.client_endpoints()));
-    // The log continues over restarts, clean and not, and elections.
+    // The capture must continue across clean restarts, kills and a leader election.
     let mut killed = 0;
     for round in 0..4 {
         tokio::time::sleep(Duration::from_millis(400)).await;
@@ -53,7 +53,7 @@ async fn captured(version: Version) -> Result<()> {
     assert_same_keys_and_values(&primary, &other).await?;
     assert_same_state(&Dump::read(dump.as_ref())?, &primary).await?;
 
-    // A file that begins later needs a standby that is there.
+    // A capture that starts at a later index needs a standby that has reached that index.
     let earlier = folder.path().join("earlier");
     std::fs::rename(file, &earlier)?;
     let client = primary.client().await?;
@@ -82,6 +82,6 @@ async fn streaming(syncer: &mut Syncer) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_captured_log() -> Result<()> {
+async fn captured_log_is_replayed_into_another_standby() -> Result<()> {
     on(&[Version::V3_6], captured).await
 }

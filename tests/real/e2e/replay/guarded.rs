@@ -1,4 +1,4 @@
-//! A standby with auth enabled: who replays into it must log in, and so must who calls for a resync.
+//! Tests that `replay` and `resync` log in to a standby that has auth enabled.
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions};
@@ -10,7 +10,7 @@ use crate::harness::{Cluster, STREAM, Version};
 const WORD: &str = "a-word-of-our-own";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_replays_logs_in() -> Result<()> {
+async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
     for line in [
@@ -23,7 +23,7 @@ async fn who_replays_logs_in() -> Result<()> {
         let args: Vec<&str> = line.split(' ').collect();
         standby.etcdctl(&args).await?;
     }
-    // With users of its own the primary makes the standby its like.
+    // The primary has users of its own, which replace those of the standby.
     primary.etcdctl(&["put", "key", "value"]).await?;
     for line in [
         "user add alice:alice",
@@ -77,7 +77,7 @@ async fn who_replays_logs_in() -> Result<()> {
     ensure!(done.status.success(), "{done:?}");
     let done = syncer("replay").args(files).args(login).output().await?;
     ensure!(done.status.success(), "{done:?}");
-    // A password that is set again takes tokens away.
+    // Log in again: the replay set the password again, which invalidates the user's tokens.
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
     ensure!(client.get("key", None).await?.kvs().len() == 1, "the key");

@@ -1,4 +1,4 @@
-//! Members that are killed.
+//! Tests `replay` from the data directories of members that were killed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// Writes until the member is killed, a while from now.
+/// Runs a workload, and kills the member in the middle of it.
 async fn killed_under_load(primary: &mut Cluster, seed: u64) -> Result<()> {
     let work = Workload::new(seed).clients(4).operations(50_000).keys(200);
     let working = tokio::spawn(work.run_on(primary.client_endpoints()));
@@ -23,7 +23,7 @@ async fn killed_under_load(primary: &mut Cluster, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Of a single member everything counts that is in its log.
+/// In a single-member cluster, every entry in the WAL counts as committed.
 async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     let mut primary = Cluster::builder(version)
         .no_fsync()
@@ -54,7 +54,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     ensure!(report["undetermined"] == Value::Array(vec![]), "{report}");
     ensure!(report["installed_index"].as_u64() > Some(0), "{report}");
 
-    // The log alone does as well, as long as it is whole.
+    // The WAL alone gives the same result, provided that it is complete.
     let whole = snapshot_count > 10_000;
     if whole {
         let wal = data_dir.join("member/wal");
@@ -70,7 +70,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
         ensure!(same["to_index"] == report["to_index"], "{same}");
         ensure!(same["revision"] == report["revision"], "{same}");
         ensure!(same["installed_index"].is_null(), "{same}");
-        // Once more: nothing is left to do.
+        // A second replay has nothing to do.
         let again = replayed(&by_log, &args).await?;
         ensure!(again["from_index"] == report["to_index"], "{again}");
         ensure!(again["batches"] == 0, "{again}");
@@ -85,7 +85,8 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
     Ok(())
 }
 
-/// The stream ends, the primary goes on and is lost: its disk has the rest.
+/// The instance is killed, and the primary accepts more writes before it is lost. `replay` recovers
+/// those from its data directory.
 async fn drained(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).no_fsync().start().await?;
     let standby = Cluster::builder(Version::V3_5).no_fsync().start().await?;
@@ -106,7 +107,7 @@ async fn drained(version: Version) -> Result<()> {
     ensure!(report["installed_index"].is_null(), "{report}");
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
-    // And the stream goes on from there.
+    // Replication resumes after the replayed entries.
     let client = primary.client().await?;
     client.kv_client().put("later", "", None).await?;
     syncer.respawn()?;
@@ -121,8 +122,8 @@ async fn drained(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// All members are lost right after a client was told that its put is done: any two of their disks
-/// have it.
+/// All members are killed right after a put is acknowledged. Any two data directories must contain
+/// it.
 async fn acknowledged(version: Version) -> Result<()> {
     let rounds = std::env::var("ETCD_SYNCER_TEST_LOSSES");
     let rounds: usize = rounds.ok().map_or(Ok(3), |rounds| rounds.parse())?;
@@ -164,7 +165,7 @@ async fn acknowledged(version: Version) -> Result<()> {
     assert_same_keys_and_values(&primary, &standby).await
 }
 
-/// What a leader wrote alone may never have been committed: it is shown, and left out.
+/// Entries that only the leader has may never have been committed: `replay` lists and skips them.
 async fn undetermined(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version)
         .members(3)
@@ -222,16 +223,16 @@ async fn undetermined(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// The log of every release is read in `offline`.
+/// One version suffices: the tests in `offline` read the WAL of every etcd version.
 const RELEASES: [Version; 1] = [Version::V3_6];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_in_the_log_of_a_single_member_counts() -> Result<()> {
+async fn whole_wal_of_a_single_member_is_replayed() -> Result<()> {
     on(&RELEASES, async |version| killed(version, 1_000_000).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_was_cut_goes_on_after_the_database() -> Result<()> {
+async fn compacted_log_is_replayed_on_top_of_the_database() -> Result<()> {
     on(&RELEASES, async |version| killed(version, 50).await).await
 }
 
@@ -241,11 +242,11 @@ async fn a_dead_primary_is_drained() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_three_disks_have_what_was_acknowledged() -> Result<()> {
+async fn two_of_three_data_directories_contain_every_acknowledged_write() -> Result<()> {
     on(&RELEASES, acknowledged).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_undetermined_is_listed_and_left_out() -> Result<()> {
+async fn possibly_uncommitted_entries_are_listed_and_skipped() -> Result<()> {
     on(&RELEASES, undetermined).await
 }

@@ -1,4 +1,4 @@
-//! Files that cannot be used: each says why, and nothing is written.
+//! Tests input that `replay` cannot use: it must report the reason and write nothing.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{path, refused, replay, replayed};
 use crate::harness::{Cluster, Version, Workload, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_cluster_a_running_member_and_a_gap() -> Result<()> {
+async fn unusable_data_directories_are_refused() -> Result<()> {
     let builder = || Cluster::builder(Version::V3_6).no_fsync();
     let mut primary = builder().snapshot_count(50).start().await?;
     let mut other = builder().start().await?;
@@ -26,7 +26,7 @@ async fn another_cluster_a_running_member_and_a_gap() -> Result<()> {
     refused(&standby, &both, 11, &["belongs to cluster"]).await?;
     let none = ["--data-dir", "/nonexistent"];
     refused(&standby, &none, 1, &["/nonexistent"]).await?;
-    // Without the database nobody knows what came before the log.
+    // Without the database, nothing records what preceded the WAL, including the etcd version.
     let wal = primary.data_dir(0)?.join("member/wal");
     let folder = tempfile::tempdir()?;
     for file in std::fs::read_dir(&wal)? {
@@ -47,7 +47,7 @@ async fn another_cluster_a_running_member_and_a_gap() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entries_that_are_missing() -> Result<()> {
+async fn wal_with_a_gap_is_refused_without_the_database() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_7)
         .members(3)
         .no_fsync()
@@ -56,7 +56,7 @@ async fn entries_that_are_missing() -> Result<()> {
         .start()
         .await?;
     let standby = Cluster::builder(Version::V3_6).no_fsync().start().await?;
-    // A member that was sent a snapshot has a hole in its log.
+    // A member that received a snapshot has a gap in its WAL.
     let late = (primary.leader().await? + 1) % 3;
     primary.kill(late)?;
     let endpoints = primary.client_endpoints().into_iter().enumerate();
@@ -79,7 +79,7 @@ async fn entries_that_are_missing() -> Result<()> {
     let args = ["--data-dir", copy, "--primary-version", "3.7.1"];
     let words = ["is in none of the data directories", "install"];
     refused(&standby, &args, 16, &words).await?;
-    // With its database in place the hole does not matter.
+    // With the member's database, the gap does not matter.
     let dir = path(primary.data_dir(late)?)?;
     let report = replayed(&standby, &["--data-dir", dir]).await?;
     ensure!(report["installed_index"].as_u64() > Some(0), "{report}");
@@ -87,7 +87,7 @@ async fn entries_that_are_missing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_removed() -> Result<()> {
+async fn removed_member_is_refused_unless_it_missed_its_removal() -> Result<()> {
     for version in [Version::V3_4, Version::V3_5, Version::V3_6] {
         let mut primary = Cluster::builder(version)
             .members(3)
@@ -112,8 +112,8 @@ async fn a_member_that_was_removed() -> Result<()> {
         let args = ["--data-dir", dir, "--primary-version", &release];
         let output = replay(&standby, &args).await?;
         if output.status.success() {
-            // It may have ended before it noted that its removal was committed, or got that entry at
-            // all. What it knew to be committed is right all the same.
+            // The member may have exited before it received its removal, or learned that it was
+            // committed. The entries that it knew to be committed are still correct.
             let report: Value = serde_json::from_slice(&output.stdout)?;
             let entries = report["undetermined"][0]["entries"].as_array();
             let has_removal = |entries: &Vec<Value>| {

@@ -1,4 +1,4 @@
-//! Snapshots that `etcdctl snapshot save` wrote.
+//! Tests `replay` of a snapshot from `etcdctl snapshot save`, alone and with a later WAL.
 
 use std::process::Command;
 
@@ -25,7 +25,7 @@ async fn saved(version: Version) -> Result<()> {
     let alone = ["--snapshot", file, "--primary-version", &release];
     refused(&standby, &alone, 64, &["--primary-cluster-id", "--wal"]).await?;
     if version != Version::V3_4 {
-        // What follows is in no log that is given.
+        // No WAL is passed, so the replay stops at the snapshot's index.
         let named = [&alone[..], &["--primary-cluster-id", &cluster]].concat();
         let report = replayed(&standby, &named).await?;
         ensure!(report["to_index"] == report["installed_index"], "{report}");

@@ -1,4 +1,4 @@
-//! A part of a lost primary's keys, under other names.
+//! Tests `replay` with included, excluded and rewritten prefixes.
 
 use anyhow::{Result, ensure};
 
@@ -38,7 +38,7 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         let value = theirs.get("app/1", None).await?;
         let value = value.kvs().first().map(|kv| kv.value().to_vec());
         ensure!(value.as_deref() == Some(b"theirs"), "{value:?}");
-        // What a stream replicates stays the same.
+        // A stream's scope cannot change.
         refused(standby, &plain, 15, &["another scope", "app/tmp/"]).await?;
         let again = replayed(standby, &scoped).await?;
         ensure!(again["batches"] == 0, "{again}");

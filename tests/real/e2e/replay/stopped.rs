@@ -1,4 +1,5 @@
-//! A replay that is to stop just before a mistake.
+//! Tests point-in-time recovery: `--until-revision` and `--until-index` stop a replay just before
+//! an accidental deletion.
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
@@ -55,7 +56,7 @@ async fn mistake(version: Version) -> Result<()> {
     let words = ["nothing is taken back", "--until-index"];
     refused(&standby, &back, 16, &words).await?;
 
-    // Without a limit the rest follows.
+    // Without a limit, the replay applies the remaining entries.
     for standby in [&standby, &by_index] {
         let report = replayed(standby, &until[..4]).await?;
         ensure!(report["from_index"] == index, "{report}");

@@ -1,4 +1,4 @@
-//! Moves to a standby whose users or keys are not the primary's.
+//! Tests switchover and failover to a standby whose users or keys differ from the primary's.
 
 use anyhow::{Result, ensure};
 use etcd_client::Permission;
@@ -9,7 +9,7 @@ use crate::harness::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_without_role_root_opens_the_standby_or_is_refused_in_time() -> Result<()> {
+async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
         let cluster = || Cluster::builder(version).no_fsync();
         let standby = cluster().secured(Login::Passwords).start();
@@ -50,7 +50,7 @@ async fn a_user_without_role_root_opens_the_standby_or_is_refused_in_time() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shared_stream_names_the_keys_and_the_auth_that_are_lost() -> Result<()> {
+async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).no_fsync();
     let standby = Cluster::builder(Version::V3_7).no_fsync().start();
     let (mut primary, standby) =

@@ -1,4 +1,5 @@
-//! The lock, and the end of an instance's turn.
+//! Tests the lock between instances of the watch source, and how an active instance halts or hands
+//! over.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::harness::{
     wait_in_sync, wait_phase,
 };
 
-/// The test is the other instance, which has the lock and has not written yet.
+/// The test acts as a second instance that has acquired the lock and has not written yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6).await?;
@@ -59,7 +60,7 @@ async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_lost_primary_is_installed_although_another_instance_waits() -> Result<()> {
+async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6).await?;
     fill(&primary, 20).await?;
     let link = SlowLink::to(&standby.client_endpoints()[0], 1_000_000).await?;

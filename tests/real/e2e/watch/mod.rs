@@ -1,4 +1,5 @@
-//! `run --source watch`: following, coming back, and changing the source.
+//! Tests `run --source watch`: replicating, resuming after an outage, and changing the source. The
+//! submodules cover locks, proxies, permissions, snapshots, and the operator's commands.
 
 mod caveats;
 mod instances;
@@ -35,13 +36,13 @@ async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result
     Ok(syncer)
 }
 
-/// It ends with a revision, so that no lease is left waiting for one.
+/// Runs a workload that ends with a put, so that no lease stays buffered until the next revision.
 async fn work(primary: &Cluster, seed: u64) -> Result<()> {
     Workload::new(seed).operations(150).run(primary).await?;
     put_last(&primary.client().await?).await
 }
 
-/// Puts so many values of 500 kB.
+/// Puts `values` values of 500 kB each.
 async fn fill(primary: &Cluster, values: usize) -> Result<()> {
     let mut client = primary.client().await?;
     for number in 0..values {
@@ -79,7 +80,7 @@ async fn comparisons(syncer: &mut Syncer, primary: &Cluster) -> Result<Value> {
     Ok(wait_in_sync(syncer, primary).await?["source"]["figures"]["comparisons"].take())
 }
 
-/// Whether a command succeeded, and its output on one line.
+/// Runs a subcommand. Returns whether it succeeded, and its output joined into one line.
 async fn said(verb: &str, standby: &Cluster, args: &[&str]) -> Result<(bool, String)> {
     let output = command(verb, standby, args).await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
@@ -107,7 +108,7 @@ async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_comes_back_by_events_or_by_a_copy() -> Result<()> {
+async fn watch_resumes_from_events_or_from_a_full_copy() -> Result<()> {
     on(&[Version::V3_4], async |version| {
         let (primary, mut standby) = clusters(version).await?;
         work(&primary, 1).await?;
@@ -121,7 +122,8 @@ async fn a_watch_comes_back_by_events_or_by_a_copy() -> Result<()> {
             assert_eq!(comparisons(&mut syncer, &primary).await?, compared);
             assert_aligned(&primary, &standby).await?;
         }
-        // A compaction at the held revision drops its events, and one just after it the next ones.
+        // A compaction at the checkpoint's revision drops only replicated events. One at the next
+        // revision drops unreplicated events, and forces a comparison.
         for (is_held, compared) in [(true, 0), (false, 1)] {
             if !is_held {
                 syncer.kill()?;
@@ -143,12 +145,12 @@ async fn a_watch_comes_back_by_events_or_by_a_copy() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
+async fn restored_primary_halts_the_watch_without_modifying_the_standby() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6).await?;
     let mut syncer = watching(&primary, &standby, &[]).await?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
-    // No key of the bumped one contradicts the standby.
+    // After a restore with a bumped revision, no key of the primary contradicts the standby.
     let bump: &[&str] = &["--bump-revision=1000000", "--mark-compacted"];
     for (writes, args, why) in [
         (5, &[][..], "has other events"),
@@ -162,7 +164,7 @@ async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
         let mut client = primary.client().await?;
         for _ in 0..writes {
             put_last(&client).await?;
-            // Entries without a revision hide that the log is new.
+            // Entries without a revision lengthen the raft log, which hides that it is new.
             client.lease_grant(600, None).await?;
         }
         for why in [why, "an earlier process"] {
@@ -191,7 +193,7 @@ async fn a_restored_primary_leaves_the_standby_as_it_is() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_replica_takes_over() -> Result<()> {
+async fn second_instance_takes_over() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_5).await?;
     let replica = || {
         anyhow::Ok(
@@ -213,7 +215,7 @@ async fn a_second_replica_takes_over() -> Result<()> {
     wait_same(&primary, &standby, SOON).await
 }
 
-/// Names and a key as k3s has them; the test promotes the learner as k3s does.
+/// The member names and a key imitate k3s, and the test promotes the learner as k3s does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     let builder = Cluster::builder(Version::V3_6).no_fsync();
@@ -257,7 +259,7 @@ async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     let (is_ready, text) = said("attach", &standby, &["--source=watch", &urls]).await?;
     ensure!(is_ready, "{text}");
     syncer.respawn_with(["--source=watch", &urls])?;
-    // These make up for the revisions that the voter's last entries may have cost.
+    // The voter's last entries may have put the standby ahead. These puts let the primary catch up.
     for _ in 0..10 {
         put_last(&primary.client().await?).await?;
     }

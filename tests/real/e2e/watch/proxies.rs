@@ -1,4 +1,4 @@
-//! A primary behind `etcd grpc-proxy`.
+//! Tests the watch source with a primary behind `etcd grpc-proxy`.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ fn through(proxy: &GrpcProxy, both: (&Cluster, &Cluster), args: &[&str]) -> Resu
         .spawn()
 }
 
-/// Under load, followers are always a few entries behind. Entries without a revision raise the
-/// lead of the index that the next member is held to.
+/// Under load, followers are always a few entries behind. Entries without a revision widen the gap
+/// between raft index and revision, which the next member to respond is checked against.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_is_noticed_behind_a_balancer_and_a_lagging_member_is_not_one() -> Result<()> {
+async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Result<()> {
     let start = |members| {
         Cluster::builder(Version::V3_6)
             .members(members)
@@ -62,7 +62,7 @@ async fn a_restore_is_noticed_behind_a_balancer_and_a_lagging_member_is_not_one(
     Ok(())
 }
 
-/// Enables auth, with a user `app` who may read `app/`. Returns root's client.
+/// Enables auth, with a user `app` that may read `app/`. Returns a client for root.
 async fn enable_auth(primary: &Cluster) -> Result<Client> {
     let mut client = primary.client().await?;
     for name in ["root", "app"] {
@@ -117,7 +117,7 @@ async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()>
     Ok(())
 }
 
-/// The proxy opens every watch with the token of its first watcher.
+/// grpc-proxy opens every watch with the token of its first watcher, which has expired here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();
@@ -138,7 +138,7 @@ async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
         .map(drop)
 }
 
-/// The standby's keys, without the program's own.
+/// The standby's keys, without etcd-syncer's metadata.
 async fn names(standby: &Cluster) -> Result<Vec<String>> {
     let from = Some(GetOptions::new().with_from_key());
     let found = standby.client().await?.get("a", from).await?;
@@ -160,7 +160,8 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     wait_in_sync(&mut syncer, &primary).await?;
     assert_eq!(names(&standby).await?, ["a", "b"]);
 
-    // A new process meets a gap, and then a revision that never comes.
+    // A restarted instance sees first a gap in the revisions, then a last revision without any
+    // event.
     let endpoints = format!("--primary-endpoints={}", proxy.url);
     for is_gap in [true, false] {
         tenant.put("b", "", None).await?;
@@ -183,7 +184,7 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<()> {
-    // Without keys of its own, the tenant's standby has nothing that could differ.
+    // If the tenant has no keys, the standby contains nothing that could reveal the namespace.
     for tenant_keys in [&["a"][..], &[]] {
         let (mut primary, standby) = clusters(Version::V3_6).await?;
         let proxy = GrpcProxy::start(&primary, &["--namespace=ours/"]).await?;
@@ -197,7 +198,7 @@ async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<
         syncer.kill()?;
         all.put("theirs/secret", "", None).await?;
         tenant.put("b", "", None).await?;
-        // A snapshot commits the database.
+        // Requesting a snapshot makes etcd commit its database to disk.
         all.snapshot().await?.message().await?;
         primary.kill(0)?;
         let directory = format!("--data-dir={}", primary.data_dir(0)?.display());

@@ -1,4 +1,5 @@
-//! Members and disks of a lost primary that would make a watched standby worse.
+//! Tests that a failover of a watch stream does not recover data from members or data directories
+//! that are older than the standby, or restored from a backup.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -9,9 +10,10 @@ use crate::harness::{Version, eventually, put_last, report, wait_in_sync, wait_p
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Restore {
     Plain,
-    /// No key and no revision of the history contradicts the standby then.
+    /// The primary is compacted after the restore, so no key or retained revision contradicts the
+    /// standby.
     Compacted,
-    /// The same, and the stream has halted for it.
+    /// Like `Compacted`, and the stream has already halted because of the restore.
     Noticed,
 }
 
@@ -59,13 +61,13 @@ async fn a_restored_primary_deletes_no_key_in_a_promotion() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_behind_takes_no_user_and_no_lease_away() -> Result<()> {
+async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6).await?;
     let mut client = primary.client().await?;
     client.user_add("fired", "-", None).await?;
     put_last(&client).await?;
     let mut syncer = watching(&primary, &standby, &[]).await?;
-    // Files that are put back stand for a member that was cut off.
+    // An older copy of the data directory stands in for a member that was partitioned.
     let folder = tempfile::tempdir()?;
     let old = folder.path().join("old");
     primary.stop(0).await?;

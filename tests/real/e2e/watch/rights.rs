@@ -1,4 +1,5 @@
-//! A user who may read one prefix, one who may read all keys, and one with role root.
+//! Tests the watch source with different permissions on the primary: reading one prefix, reading
+//! all keys, and role root.
 
 use anyhow::{Result, ensure};
 use etcd_client::{Permission, UserAddOptions};
@@ -9,7 +10,7 @@ use crate::harness::{
     seed, wait_in_sync, wait_same_keys_and_values,
 };
 
-/// Our user of the primary has only this permission.
+/// Starts clusters in which etcd-syncer's user on the primary has only `permission`.
 async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
     let primary = Cluster::builder(version)
         .no_fsync()
@@ -103,7 +104,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn moves_say_which_users_a_reader_leaves_behind() -> Result<()> {
+async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Result<()> {
     let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
     let _syncer = watching(&primary, &standby, &[]).await?;
     standby.client().await?.user_add("app", "-", None).await?;
@@ -161,7 +162,7 @@ async fn a_reader_of_one_prefix_follows_that_prefix() -> Result<()> {
             "{differences:?}"
         );
 
-        // Keys that it could not see before are no sign of another history.
+        // Keys that become readable later must not be mistaken for a different history.
         root.role_grant_permission("reader", all_keys()).await?;
         syncer.respawn()?;
         wait_in_sync(&mut syncer, &primary).await.map(drop)

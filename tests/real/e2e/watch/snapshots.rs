@@ -1,4 +1,4 @@
-//! Snapshots that are slow, fail, or are too large.
+//! Tests snapshot transfers that are slow, fail, or exceed the size limit.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::harness::{
     wait_in_sync,
 };
 
-/// The transfer would take 40 s.
+/// Defragments the primary during a snapshot transfer that would take 40 s. etcd's defragmentation
+/// waits for open snapshots, so the instance must abort the transfer.
 async fn defragments_during_transfer(source: Source) -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();
     let primary = cluster()

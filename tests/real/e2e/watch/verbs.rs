@@ -1,4 +1,4 @@
-//! `check`, `switch`, `drill` and `promote` for a stream that a watch writes.
+//! Tests `check`, `switch`, `drill` and `promote` for a stream with the watch source.
 
 use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
@@ -11,9 +11,10 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// The process polls once an hour, so the verbs must bring the late lease and password over.
+/// The instance polls only once an hour, so the commands must trigger the replication of the late
+/// lease and password.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_switch_loses_nothing_that_only_a_poll_shows() -> Result<()> {
+async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
     on(&[Version::V3_6], async |version| {
         let (primary, mut standby) = clusters(version).await?;
         seed(&primary, &mut standby, &["--source=watch"]).await?;
@@ -51,7 +52,7 @@ async fn a_switch_loses_nothing_that_only_a_poll_shows() -> Result<()> {
         )
         .await?;
         let back = watching(&standby, &primary, &[]).await?;
-        // The checkpoint is still a learner's.
+        // The checkpoint from `switch --back` still has the form of a learner's.
         let (is_ready, text) =
             said("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
         ensure!(is_ready, "{text}");
@@ -67,7 +68,7 @@ async fn a_switch_loses_nothing_that_only_a_poll_shows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promotion_drains_a_survivor_or_its_disk() -> Result<()> {
+async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Result<()> {
     let start = |members| {
         Cluster::builder(Version::V3_4)
             .members(members)

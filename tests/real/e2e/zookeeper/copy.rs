@@ -1,4 +1,5 @@
-//! Each kind of node and of change, on each kind of server.
+//! Tests that each kind of ZooKeeper node and change is replicated, on each server version and
+//! across outages.
 
 use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
@@ -59,7 +60,7 @@ async fn follows(release: &str, version: Version) -> Result<()> {
     relay.lead_to(None);
     wait_reason(&mut syncer, "cannot connect to ZooKeeper").await?;
     let tree = change(&mut nodes, 2).await?;
-    // Keys return without ZooKeeper.
+    // Deleted keys are restored even while ZooKeeper is unreachable.
     let all = Some(DeleteOptions::new().with_prefix());
     etcd.client().await?.delete("/", all.clone()).await?;
     wait_keys(&etcd, &before).await?;
@@ -94,7 +95,8 @@ async fn follows(release: &str, version: Version) -> Result<()> {
         "{checked}"
     );
 
-    // Other prefixes: new ones are copied, and the keys of former ones wait for their return.
+    // Change the prefixes: new ones are copied, and the keys of removed ones are kept unchanged
+    // until their prefix is configured again.
     second.respawn_with(["--zookeeper-prefix=/dubbo-admin"])?;
     let (admin, later) = (
         nodes.tree("/dubbo-admin").await?,
@@ -127,7 +129,7 @@ async fn one_shot_watches_follow_through_outages() -> Result<()> {
 }
 
 #[tokio::test]
-async fn tls_a_login_and_a_chroot_and_nodes_that_cannot_be_copied() -> Result<()> {
+async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result<()> {
     let (folder, port, authority) = (
         tempfile::tempdir()?,
         free_port()?,

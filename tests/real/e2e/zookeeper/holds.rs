@@ -1,4 +1,5 @@
-//! A registry that seems to have lost its providers.
+//! Tests the guard against mass deletions, for a ZooKeeper registry that appears to have lost its
+//! providers.
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
@@ -62,7 +63,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
         "{text}"
     );
 
-    // A request that waits for ZooKeeper is withdrawn by Ctrl-C.
+    // Ctrl-C withdraws an `allow-deletions` request that is waiting for ZooKeeper.
     name.lead_to(None);
     wait_reason(&mut syncer, "cannot connect").await?;
     let (terminal, client) = (Terminal::new(etcd.binaries()?)?, etcd.client().await?);
@@ -84,7 +85,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
 }
 
 #[tokio::test]
-async fn vanished_providers_stay_until_they_return_or_the_time_is_up() -> Result<()> {
+async fn vanished_providers_are_kept_until_they_return_or_the_hold_expires() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_5))?;
     let mut nodes = zookeeper.client().await?;
     nodes.add_services(4).await?;

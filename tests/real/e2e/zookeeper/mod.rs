@@ -1,4 +1,6 @@
-//! Streams from real ZooKeeper servers, and keys that several writers share.
+//! Tests replication from real ZooKeeper servers: copying nodes, holding back mass deletions,
+//! unusual server settings and migrating from zk2etcd. `shared` tests keys that several writers
+//! share.
 
 mod copy;
 mod holds;
@@ -10,7 +12,7 @@ use anyhow::Result;
 
 use crate::harness::{Cluster, command};
 
-/// The exit code of a subcommand, and all of its output.
+/// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
 async fn outcome(verb: &str, etcd: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let output = command(verb, etcd, args).await?;
     Ok((

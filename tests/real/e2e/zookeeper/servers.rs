@@ -1,4 +1,4 @@
-//! Servers with settings other than the defaults.
+//! Tests the ZooKeeper source with non-default settings of ZooKeeper or etcd.
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ use crate::harness::zookeeper::{
 use crate::harness::{Cluster, STREAM, Version, cases, eventually, free_port};
 
 #[tokio::test]
-async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> Result<()> {
+async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()> {
     let etcd = Cluster::builder(Version::V3_6)
         .no_fsync()
         .extra_args(["--max-request-bytes=100000"]);
@@ -47,7 +47,7 @@ async fn a_batch_that_etcd_refuses_is_marked_as_copied_with_its_last_part() -> R
 }
 
 #[tokio::test]
-async fn a_container_as_prefix_may_come_and_go() -> Result<()> {
+async fn container_node_as_prefix_may_be_deleted_and_recreated() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
     let mut nodes = zookeeper.client().await?;
     let job = || {
@@ -139,7 +139,8 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
     syncer.kill()
 }
 
-/// The certificate is made as in ZooKeeper's administrator's guide.
+/// The certificate is created as in the ZooKeeper Administrator's Guide, without a subject
+/// alternative name.
 #[tokio::test]
 async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Result<()> {
     let (folder, port) = (tempfile::tempdir()?, free_port()?);

@@ -1,4 +1,5 @@
-//! A stream from etcd beside other writers.
+//! Tests a `--shared` stream from etcd, whose standby is also written by a ZooKeeper stream or by
+//! other clients.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::harness::zookeeper::{
 use crate::harness::{Version, attach, command, free_port, on, report};
 
 #[tokio::test]
-async fn two_streams_and_a_person_keep_their_keys() -> Result<()> {
+async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {
     on(&[Version::V3_5], async |version| {
         Box::pin(three_writers(version, 1, Duration::from_secs(8)))
             .await
@@ -55,7 +56,8 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     let mut all = keys(&writer, "/").await?;
     all.extend(expected.clone());
     wait_keys(&standby, &all).await?;
-    // A new learner gets the log from its first entry, so the stream withdraws its keys first.
+    // A new learner receives the log from its first entry, so the stream first deletes its own
+    // keys.
     ensure!(command("resync", &standby, &[]).await?.status.success());
     syncer.wait_exit(PATIENCE).await?;
     for learner in primary
@@ -70,7 +72,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     syncer.respawn()?;
     wait_in_sync(&mut syncer).await?;
     wait_keys(&standby, &all).await?;
-    // With their conditions these deletions exceed one request.
+    // Together with their comparisons, these deletions exceed one request.
     writer
         .delete("/dubbo/", Some(DeleteOptions::new().with_prefix()))
         .await?;
@@ -146,7 +148,7 @@ async fn a_promotion_keeps_keys_that_zookeeper_had_too() -> Result<()> {
 }
 
 #[tokio::test]
-async fn there_is_no_way_back_into_a_cluster_that_another_stream_writes() -> Result<()> {
+async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Result<()> {
     let (old, new) = tokio::try_join!(etcd(Version::V3_6), etcd(Version::V3_6))?;
     let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?
         .stream("zk")

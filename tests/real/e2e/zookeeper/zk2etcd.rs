@@ -1,4 +1,5 @@
-//! Replaces zk2etcd: its command line, its keys and its leftovers.
+//! Tests migrating from zk2etcd: its command line is accepted, its keys are adopted, and its
+//! leftover keys are reported.
 
 use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
@@ -72,7 +73,7 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
     );
     wait_keys(&etcd, &expected).await?;
 
-    // Another stream adopts none of them, although their values are right.
+    // A second stream adopts none of these keys, although their values match.
     let (revision, _) = read_keys(&client).await?;
     wait_in_sync(
         &mut stream(&zookeeper.connect_string(), &etcd)?
@@ -82,7 +83,7 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
     .await?;
     ensure!(client.get("/dubbo/same", None).await?.kvs()[0].mod_revision() <= revision);
 
-    // Without its copy a key is no longer known to be ours.
+    // Without its record under `copy/`, a key is no longer known to belong to the stream.
     client
         .delete("-etcd-syncer-meta-/test/copy//dubbo", None)
         .await?;
@@ -134,7 +135,7 @@ async fn its_flags_work_and_its_keys_are_adopted() -> Result<()> {
         "{text}"
     );
 
-    // Under another name the stream finds the keys of the stopped one in its way.
+    // A stream with another name is blocked by the keys of the stopped stream.
     let mut second = stream(&zookeeper.connect_string(), &etcd)?
         .stream("second")
         .spawn()?;
