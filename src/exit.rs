@@ -1,53 +1,56 @@
-//! The exit codes: one for each end that a script or a service manager may want to tell apart.
+//! The exit codes, one for each outcome that a script or a service manager may need to distinguish,
+//! and the error types that carry them: `Fatal` exits the process, and `Halt` stops a stream.
 
 use crate::etcd::commands::Connections;
 use crate::text::{Message, ToMessage};
 
-/// How a process ends.
+/// The reason why the process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Done, or stopped by SIGTERM or SIGINT.
+    /// Success, or a shutdown after SIGTERM or SIGINT.
     Ok,
-    /// A failure that has no code of its own, or a condition that was asked about does not hold.
+    /// A failure without a code of its own, or a negative result of `status` or a comparison.
     Failed,
-    /// No process answers that could tell, or an input of the comparison cannot be read.
+    /// The result is unknown: no instance responds, or an input of the comparison cannot be read.
     CannotTell,
-    /// A member of the primary's URLs answers, but not as an etcd peer.
+    /// One of the primary's peer URLs responds, but not as an etcd peer.
     NotAPeer,
-    /// URLs that are to be of one cluster belong to different ones.
+    /// URLs that should belong to one cluster belong to different clusters.
     ClusterMismatch,
     /// The advertised peer URL belongs to a voter.
     NotALearner,
-    /// Primary and standby are one cluster.
+    /// The primary and the standby are the same cluster.
     SameCluster,
-    /// The standby holds keys in scope and no checkpoint, or they belong to another stream.
+    /// The standby has keys in scope but no checkpoint, or its keys belong to another stream.
     StandbyNotEmpty,
     /// The checkpoint belongs to another primary, scope or history, or cannot be read.
     ForeignCheckpoint,
-    /// The checkpoint is sound, and this version cannot go on from it, or not with these files.
+    /// The checkpoint is valid, but this release cannot resume from it, or not with the given
+    /// files.
     CannotResume,
-    /// This member was removed from the primary.
+    /// The learner was removed from the primary.
     Removed,
-    /// A client deleted the stream's records in the standby: the next process names the remedy.
+    /// A client deleted the stream's records in the standby. The next start reports the remedy.
     Emptied,
-    /// Another process took the stream over.
+    /// Another instance or command has taken over the stream.
     Fenced,
-    /// The same, and it is a replica: one that can wait does so instead of ending.
+    /// Like `Fenced`, when the new writer is another instance of the stream. An instance that can
+    /// wait for the lock does so instead of exiting.
     TakenOver,
-    /// The stream had halted before the process was told to stop.
+    /// The stream had halted before the process received SIGTERM or SIGINT.
     Halted,
-    /// An address to listen on is taken or unusable.
+    /// A listen address is in use or unusable.
     Listen,
-    /// The data directory is unusable or another process holds it.
+    /// The data directory is unusable or locked by another process.
     DataDir,
-    /// The standby refuses us.
+    /// The standby rejects etcd-syncer's login or requests.
     StandbyRefuses,
-    /// Bad usage or configuration.
+    /// Invalid usage or configuration.
     Usage,
 }
 
 impl Exit {
-    /// The number that the process ends with.
+    /// The numeric exit code.
     #[must_use]
     pub fn code(self) -> u8 {
         match self {
@@ -72,18 +75,16 @@ impl Exit {
     }
 }
 
-/// An error that ends the process with a code of its own.
+/// An error that makes the process exit with a specific code.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Fatal {
-    /// The code.
     pub exit: Exit,
-    /// The error, its place, and the remedy.
+    /// What failed, where, and the remedy.
     pub message: Message,
 }
 
 impl Fatal {
-    /// Ends the process with `exit`.
     pub fn new(exit: Exit, message: impl ToMessage) -> Self {
         Self {
             exit,
@@ -91,13 +92,13 @@ impl Fatal {
         }
     }
 
-    /// The same error, with connection options in the commands that it suggests.
+    /// Adds connection options to the commands that the message suggests.
     #[must_use]
     pub fn completed(self, connections: &Connections) -> Self {
         Self::new(self.exit, connections.complete(&self.message))
     }
 
-    /// The same error, with more text at the end.
+    /// Appends text to the message.
     #[must_use]
     pub fn followed_by(mut self, more: impl ToMessage) -> Self {
         self.message.push(&more);
@@ -111,7 +112,7 @@ impl ToMessage for Fatal {
     }
 }
 
-/// An error with its causes, on one line.
+/// Formats an error and its chain of causes on one line.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -123,12 +124,12 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// A stream that will not go on by itself.
+/// The reason why a stream has stopped and will not resume by itself.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Halt {
-    /// The error, its place, and the remedy.
+    /// What failed, where, and the remedy.
     pub reason: Message,
-    /// The code with which the process ends when it is told to.
+    /// The code with which the process exits when it is stopped.
     #[serde(rename = "exit_code", serialize_with = "code")]
     pub exit: Exit,
 }
@@ -138,7 +139,6 @@ fn code<S: serde::Serializer>(exit: &Exit, serializer: S) -> Result<S::Ok, S::Er
 }
 
 impl Halt {
-    /// Halts with `exit`, for this reason.
     pub fn new(exit: Exit, reason: &impl ToMessage) -> Self {
         Self {
             reason: reason.to_message(),
@@ -146,7 +146,8 @@ impl Halt {
         }
     }
 
-    /// True if the process is to end by itself: nothing that a person does brings this one back.
+    /// True if the process should exit immediately, because no manual intervention could make this
+    /// instance resume.
     #[must_use]
     pub fn ends_process(&self) -> bool {
         matches!(

@@ -1,4 +1,4 @@
-//! The program: runs the command, and turns the outcome into an exit code.
+//! The `etcd-syncer` binary: runs the command line, and converts the outcome to an exit code.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -7,7 +7,7 @@ fn main() -> ExitCode {
     let exit = match etcd_syncer::cli::main() {
         Ok(exit) => exit,
         Err(fatal) => {
-            // Nothing can be done about a terminal that is gone.
+            // If standard error is closed, there is nowhere left to report that.
             let _ = writeln!(std::io::stderr(), "etcd-syncer: {fatal}");
             fatal.exit
         }

@@ -1,4 +1,5 @@
-//! Adds the learner, and makes sure that the members find it. IO.
+//! The second phase of `attach`: adds the learner to the primary, and verifies that the members
+//! connect to it.
 
 use std::time::Instant;
 
@@ -16,22 +17,22 @@ pub struct Added {
     #[serde(serialize_with = "as_text")]
     pub member: MemberId,
     pub urls: Vec<String>,
-    /// Voters that do not connect to it, by name.
+    /// The names of the voters that did not connect to the learner.
     pub unreached_by: Vec<String>,
 }
 
 impl Attaching {
-    /// The URLs that the learner is to have.
+    /// The learner's peer URLs: those of this instance and of all other instances of the stream.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
         let urls = std::iter::once(&self.peers.advertise).chain(&self.replicas);
         urls.unique().cloned().collect()
     }
 
-    /// Adds the learner to the primary, and waits for a few seconds until its members connect.
+    /// Adds the learner to the primary, and waits a few seconds for the members to connect.
     ///
     /// # Errors
-    /// If the primary refuses, or does not say whether it did.
+    /// If the primary rejects the request, or its outcome cannot be determined.
     pub async fn add(&self, known: &Preflight) -> Result<Added, Fatal> {
         let (Some(primary), Some(open)) = (&known.primary, &known.open) else {
             return Err(Fatal::new(Exit::Failed, "the primary cannot be changed"));
@@ -40,7 +41,7 @@ impl Attaching {
         let member = match open.cluster.add_learner(&urls).await {
             Ok(None) => self.listed().await,
             Ok(member) => member,
-            // The answer may be lost, and the learner there.
+            // The response may have been lost although the learner was added.
             Err(fatal) => Some(self.listed().await.ok_or(fatal)?),
         };
         let no_id = || Fatal::new(Exit::Failed, "the primary does not list the new learner");
@@ -60,7 +61,7 @@ impl Attaching {
         })
     }
 
-    /// The learner that has our URL.
+    /// The id of the learner that has this instance's advertised URL, if the primary lists one.
     async fn listed(&self) -> Option<MemberId> {
         let peers = &self.peers;
         let looking = join::find_self(peers.tls.as_ref(), &peers.urls, &peers.advertise, PATIENCE);
@@ -70,7 +71,7 @@ impl Attaching {
         }
     }
 
-    /// Removes it again.
+    /// Removes the learner that `add` has added.
     pub async fn take_back(&self, known: &Preflight, added: &Added) -> Result<(), Fatal> {
         let Some(open) = &known.open else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Removes our learner from a primary, and never a voter. IO; the choice is pure.
+//! Implements `etcd-syncer detach`: finds etcd-syncer's learner and removes it from the primary.
+//! Never removes a voter.
 
 use std::time::Duration;
 
@@ -18,9 +19,9 @@ const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct Detaching {
     pub primary: Client,
-    /// Its id, if it was named.
+    /// The learner's id, if `--member` is set.
     pub member: Option<MemberId>,
-    /// Our advertised peer URL, if it is known.
+    /// The learner's advertised peer URL, if it is configured.
     pub url: Option<String>,
 }
 
@@ -29,14 +30,14 @@ pub struct Leftover {
     #[serde(serialize_with = "as_text")]
     pub member: MemberId,
     pub peer_urls: Vec<String>,
-    /// Whether it was named, by its id or its URL, and not only found.
+    /// True if the operator specified the learner by id or URL; false if it was inferred.
     pub is_certain: bool,
-    /// Whether something still listens at one of its URLs.
+    /// True if a process still listens at one of the learner's URLs.
     pub is_alive: bool,
 }
 
 impl Detaching {
-    /// Finds the learner; none if the primary has none.
+    /// Finds the learner, or returns `None` if the primary has none.
     pub async fn look(&self) -> Result<Option<Leftover>, Fatal> {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
@@ -57,21 +58,21 @@ impl Detaching {
         }))
     }
 
-    /// Removes it.
+    /// Removes the learner.
     ///
     /// # Errors
-    /// If it has become a voter meanwhile, or the primary refuses.
+    /// If the learner has become a voter in the meantime, or the primary rejects the request.
     pub async fn remove(&self, found: &Leftover) -> Result<(), Fatal> {
         let cluster = Box::pin(self.primary.connect(Role::PRIMARY)).await?;
         let members = cluster.member_list().await?;
-        // It may have been promoted since.
+        // The learner may have been promoted since it was found.
         let still = choose(&members, Some(found.member), None);
         still.map_err(|why| Fatal::new(Exit::Usage, why))?;
         cluster.remove_member(found.member).await
     }
 }
 
-/// The learner that is meant, and whether that is certain.
+/// Selects the learner to remove. The flag is true if it matched by id or URL.
 fn choose<'a>(
     members: &'a [Member],
     id: Option<MemberId>,
@@ -97,7 +98,7 @@ fn choose<'a>(
         }
         return Ok(Some((member, true)));
     }
-    // Ours never has a name; an etcd that is being added has none before its first start.
+    // etcd-syncer's learner never has a name. Nor does a new etcd member before its first start.
     let mut learners = members
         .iter()
         .filter(|member| member.is_learner && member.name.is_empty());
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_learner_is_removed_and_only_one_that_is_meant() {
+    fn only_the_intended_learner_is_chosen_and_never_a_voter() {
         let voters = [member(1, "a", false), member(2, "", false)];
         let with = |more: &[Member]| [&voters[..], more].concat();
         let ours = with(&[member(3, "", true)]);

@@ -1,4 +1,5 @@
-//! The peer port before there is a learner: whether members reach it. IO.
+//! The reachability check of `attach`: opens the peer port temporarily, before a learner exists,
+//! and verifies that the primary's members can connect to it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,12 +20,14 @@ use crate::peer::knock::Knock;
 use crate::peer::{self, Transport};
 use crate::tls::{Port, Target};
 
-/// How long a member may take to come. It gives up connecting after two seconds.
+/// How long to wait for a member's connection. A member abandons a connection attempt after two
+/// seconds.
 const COMES_WITHIN: Duration = Duration::from_secs(4);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 
-/// We listen there until this is dropped, and refuse the members' requests without harming them.
+/// A temporary listener on the peer port, closed on drop. It rejects the members' requests in a way
+/// that does not harm them.
 pub(super) struct Door {
     transport: Transport,
     port: Arc<Port>,
@@ -36,7 +39,7 @@ impl Door {
         let tls = peers.tls.clone().filter(|_| peers.listens_with_tls);
         let port = Port::new("--listen-peer-url", listener, tls, CONNECTIONS_MAX);
         let port = Arc::new(port);
-        // Nothing is received before there is a learner.
+        // No raft messages arrive before the learner exists.
         let (transport, _inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
             ..peer::TransportConfig::default()
@@ -51,7 +54,8 @@ impl Door {
         }
     }
 
-    /// Waits until these have come since then; those that have not.
+    /// Waits until each member in `wanted` has connected after `since`. Returns those that have
+    /// not.
     pub(super) async fn wait_for(&self, wanted: &[MemberId], since: Instant) -> Vec<MemberId> {
         let missing = |came: &BTreeMap<MemberId, Instant>| {
             let missing = wanted.iter().copied();
@@ -68,7 +72,7 @@ impl Door {
         }
     }
 
-    /// Why connections were refused.
+    /// The reasons why connections were refused.
     fn refusals(&self) -> String {
         let refusals = self.port.refusals();
         if refusals.is_empty() {
@@ -78,8 +82,8 @@ impl Door {
     }
 }
 
-/// Looks at the way from the members to us, before anything is added; none if we do not listen
-/// ourselves.
+/// Checks that the members can reach the advertised URL, before anything is added. Returns `None`
+/// if a waiting `etcd-syncer run` already listens on the port.
 pub(super) async fn check(
     peers: &Peers,
     primary: &SurveyedPrimary,
@@ -117,7 +121,7 @@ pub(super) async fn check(
     Ok(Some(door))
 }
 
-/// Whether members can make sense of our URLs.
+/// Checks that the members can use the advertised URL: its syntax, its host and its scheme.
 async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check> {
     let url = &peers.advertise;
     let malformed = |why: &dyn Display| {
@@ -167,8 +171,9 @@ async fn check_url(peers: &Peers, primary: &SurveyedPrimary) -> Result<(), Check
     Ok(())
 }
 
-/// Whether our URL leads to us, from here. Fails if it leads to another process, which the members
-/// must not be sent to: an answer of the wrong kind ends a member.
+/// Returns whether the advertised URL leads to this listener from this host. Fails if it leads to
+/// another process: the members must not be sent there, because an unexpected response can crash a
+/// member.
 async fn check_ourselves(
     door: &Door,
     knock: &Knock<'_>,
@@ -209,7 +214,8 @@ async fn check_ourselves(
     }
 }
 
-/// Makes the members connect to us; one at a time if it is not sure who is there.
+/// Makes each voter connect to the advertised URL. Unless `is_us` confirms that the URL leads to
+/// this listener, stops at the first failure, so that at most one member is put at risk.
 async fn knock_all(
     door: &Door,
     knock: &Knock<'_>,

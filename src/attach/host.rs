@@ -1,4 +1,5 @@
-//! Looks at the folder of the process that is to run here. IO.
+//! The data directory check of `attach`: verifies that `--data-dir` is writable and has room for a
+//! snapshot of the primary.
 
 use std::fs::File;
 use std::path::Path;
@@ -7,14 +8,14 @@ use super::primary::size;
 use super::report::Checklist;
 use crate::config::Config;
 
-/// A snapshot must leave so much free.
+/// The space that must remain free after a snapshot is stored.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
-/// Whether a snapshot of the primary fits. `used_bytes`: the used size of its database, if known.
+/// `used_bytes` is the used size of the primary's database, if known.
 pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Checklist<'_>) {
     let folder = &config.data_dir;
     let shown = folder.display();
-    // Created here, it might belong to another user than the process has.
+    // Do not create the directory: `run` may run as a different user than this command.
     let mut existing = folder.as_path();
     while !existing.is_dir() {
         if existing.exists() {

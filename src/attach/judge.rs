@@ -1,4 +1,5 @@
-//! Conclusions from the figures of a primary. Pure.
+//! The rules behind the checks of `attach`: etcd's default limits, the log retention, the request
+//! size that a standby needs, and version-specific behaviour. Pure.
 
 use std::time::Duration;
 
@@ -12,21 +13,22 @@ pub(super) const REQUEST_BYTES: u64 = 3 << 19;
 pub(super) const QUOTA_BYTES: u64 = 2 << 30;
 pub(super) const TXN_OPS: usize = 128;
 
-/// A process that is started again, or replaced, should be back within this time.
+/// The time that a restart or replacement of an instance should be allowed to take.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// The window that we recommend.
+/// The recommended log retention.
 const ADVISED: Duration = Duration::from_secs(600);
 
-/// How long the log of a primary reaches back.
+/// How long the primary retains its raft log at the current write rate.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Window {
-    /// None while nothing is written.
+    /// `None` if the primary is idle.
     pub(super) lasts: Option<Duration>,
-    /// The remedy, if the window is short.
+    /// The remedy, if the retention is too short.
     pub(super) remedy: Option<String>,
 }
 
-/// `kept`: entries; `written`: how many came within this time.
+/// `kept` is the number of entries that the primary retains. `written` is the number of entries
+/// that it wrote during `within`.
 pub(super) fn window(release: Version, kept: u64, written: u64, within: Duration) -> Window {
     let lasts = within.checked_mul(u32::try_from(kept).unwrap_or(u32::MAX));
     let lasts = lasts.zip(u32::try_from(written).ok());
@@ -51,7 +53,8 @@ pub(super) fn window(release: Version, kept: u64, written: u64, within: Duration
     Window { lasts, remedy }
 }
 
-/// Whether a member is only added while all voters are connected, and not merely most.
+/// True if this etcd version adds a member only while all voters are connected, not just a
+/// majority.
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go` mayAddMember.
@@ -63,7 +66,7 @@ pub(super) fn needs_all_voters(release: Version) -> bool {
     }
 }
 
-/// Why members cannot read a peer URL, if so: they want nothing after the port.
+/// Returns why etcd would reject a peer URL, if it would: nothing may follow the port.
 pub(super) fn malformed(url: &str) -> Option<&'static str> {
     let (_, place) = url.split_once("://")?;
     place
@@ -71,8 +74,8 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
         .then_some("a peer URL has no path")
 }
 
-/// The remedy for the alarms of a standby. Those of a switch-over keep clients from writing to an
-/// old primary.
+/// The remedy for a standby's alarms. The alarms of a switchover must not be cleared, because they
+/// keep clients from writing to an old primary.
 pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> Message {
     let disarm = Command::etcdctl(Side::Standby, "alarm disarm");
     if is_frozen {
@@ -100,17 +103,17 @@ pub(super) fn about_alarms(is_frozen: bool, kinds: &[AlarmType]) -> Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fit {
     All,
-    /// But for requests that are almost as large as the primary takes, or have long names.
+    /// All except requests that are close to the primary's limit, or have long keys.
     AlmostAll,
     NotAll,
 }
 
-/// The size of a checkpoint plus the record of a few hundred changes, without their keys' names.
+/// The size of a checkpoint plus the ledger record of a few hundred changes, excluding their keys.
 const RECORD_BYTES: u64 = 64 << 10;
 
-/// The least `--max-request-bytes` of a standby for a primary that takes requests of this size. In
-/// the same transaction are a checkpoint and a record, which names every key once more; and names
-/// may be most of a request.
+/// The minimum `--max-request-bytes` of a standby whose primary accepts requests of this size. The
+/// same transaction also contains a checkpoint and a ledger record that repeats every key, and keys
+/// may make up most of a request.
 pub(super) fn enough(primary_bytes: u64) -> u64 {
     primary_bytes.saturating_mul(2).saturating_add(RECORD_BYTES)
 }
@@ -130,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standby_must_take_more_than_the_primary() {
+    fn standby_needs_a_larger_request_limit_than_the_primary() {
         const MB: u64 = 1 << 20;
         for (primary, standby, expected) in [
             (3 * MB / 2, 3 * MB / 2, Fit::AlmostAll),
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_log_is_made_longer_where_that_is_possible() {
+    fn short_log_retention_suggests_the_flag_for_the_etcd_version() {
         let second = Duration::from_secs(1);
         let of = |release: &str, written| {
             window(Version::parse(release).unwrap(), 5_000, written, second)
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_primary_is_not_thawed_and_damage_not_covered() {
+    fn alarm_remedy_distinguishes_freeze_corruption_and_no_space() {
         let (full, damaged) = (AlarmType::Nospace, AlarmType::Corrupt);
         for (is_frozen, kinds, words) in [
             (true, &[full, damaged][..], "clear none of them"),
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn members_read_peer_urls_without_a_path_only() {
+    fn peer_url_with_a_path_or_query_is_malformed() {
         for good in ["http://a:1", "https://10.0.0.1:2390", "http://[::1]:2390"] {
             assert_eq!(malformed(good), None, "{good}");
         }
@@ -193,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn later_releases_add_members_while_one_is_away() {
+    fn newer_etcd_versions_add_a_member_while_a_voter_is_down() {
         for (release, needs) in [
             ("3.4.45", true),
             ("3.5.29", true),

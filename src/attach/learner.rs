@@ -1,4 +1,5 @@
-//! Checks the primary's learners: is there a place for ours, or is the existing one of use? Pure.
+//! The learner checks of `attach`: whether the primary admits another learner, or whether the
+//! existing learner is usable for this stream. Pure.
 
 use super::primary::SurveyedPrimary;
 use super::report::Checklist;
@@ -8,8 +9,8 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::member::Member;
 use crate::text::{Command, Escape as _, message};
 
-/// `urls`: those of all replicas. An existing learner is never changed here: on many releases that
-/// takes its removal, which ends the running process.
+/// `urls` are the peer URLs of all instances. An existing learner is never changed here: on many
+/// etcd versions that requires removing it, which makes the running instance exit.
 pub(super) fn check(
     config: &Config,
     primary: &SurveyedPrimary,
@@ -38,8 +39,9 @@ pub(super) fn check(
     }
 }
 
-/// A leader never sends again entries that a learner has acknowledged. `held`: the checkpoint's
-/// index, read after the members were asked, so that a running process is ahead of their figure.
+/// Checks that the learner has acknowledged nothing beyond the checkpoint, because a leader never
+/// resends acknowledged entries. `held` is the checkpoint's index. It must be read after the
+/// members were queried, so that a running instance cannot appear to be behind.
 pub(super) fn check_acknowledged(
     config: &Config,
     primary: &SurveyedPrimary,
@@ -79,7 +81,7 @@ fn ours(primary: &SurveyedPrimary) -> Option<&Member> {
     members.find(|member| Some(member.id) == primary.us)
 }
 
-/// How etcdctl reaches the primary.
+/// The etcdctl connection options for the primary.
 fn reached(config: &Config, primary: &SurveyedPrimary) -> Reached {
     let urls = primary
         .members

@@ -1,15 +1,16 @@
-//! The verbs that add this program to a primary, and remove it. IO.
+//! Implements `etcd-syncer attach` and `detach`, which add the learner to a primary and remove it.
+//! The submodules contain one group of preflight checks each, and the two membership changes.
 //!
 //! ```text
-//! look    members, releases, clocks     of the primary, over its peer and client URLs
-//!         do the members reach us?      they are made to connect (peer::knock)
-//!         disk, standby, limits         a table of checks
-//! add     member add --learner          the first thing that changes the primary
-//! detach  member remove                 a learner only
+//! preflight  members, versions, clocks    of the primary, at its peer and client URLs
+//!            reachability                 the members are made to connect to the peer port
+//!            disk, standby, limits        the results form a table of checks
+//! add        member add --learner         the first step that changes the primary
+//! detach     member remove                only for a learner
 //! ```
 //!
-//! Looking changes nothing in the primary: it leaves one idle URL in its members' memory, and in
-//! its log a login, or a request that reads, where there is auth.
+//! The preflight checks change no data in the primary. They leave one idle URL in the members'
+//! memory and, if auth is enabled, a login or a read request in the raft log.
 
 mod add;
 mod detach;
@@ -38,7 +39,7 @@ pub struct Attaching {
     /// The configuration of `run`.
     pub config: Config,
     pub peers: Peers,
-    /// The advertised URLs of all other replicas.
+    /// The advertised peer URLs of the stream's other instances.
     pub replicas: Vec<String>,
 }
 
@@ -50,7 +51,7 @@ pub struct Preflight {
 }
 
 impl Attaching {
-    /// Looks at everything that could be in the way; `show` hears each check.
+    /// Runs all preflight checks. `show` is called with each result.
     pub async fn look(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
         let (config, mut report) = (
             &self.config,
@@ -72,7 +73,7 @@ impl Attaching {
             if let Some(open) = &open {
                 watch::check_distribution(&open.cluster, &primary.members, &mut report).await;
             }
-            // Members that know us have nothing to find out.
+            // Reachability is tested only if the learner has not been added yet.
             if primary.us.is_none() {
                 let checked = Box::pin(door::check(&self.peers, primary, &mut report)).await;
                 door = report.passed(checked).flatten();
@@ -82,7 +83,7 @@ impl Attaching {
         host::check(config, used_bytes, &mut report);
         if let Some(primary) = &primary {
             Box::pin(standby::check(config, primary, used_bytes, &mut report)).await;
-            // That takes seconds.
+            // Measuring the write rate takes seconds, so skip it after an error.
             if let Some(open) = open.as_ref().filter(|_| !report.has_errors()) {
                 open.check_log(primary, &mut report).await;
             }
@@ -97,7 +98,7 @@ impl Attaching {
 }
 
 impl Preflight {
-    /// True if nothing is in the way.
+    /// True if no check reported an error.
     #[must_use]
     pub fn is_good(&self) -> bool {
         !self.checks.iter().any(Check::is_error)
@@ -108,7 +109,7 @@ impl Preflight {
         self.primary.as_ref().map(|primary| primary.cluster)
     }
 
-    /// The learner that has our URL already.
+    /// The id of the learner that already has this instance's advertised URL.
     #[must_use]
     pub fn member(&self) -> Option<MemberId> {
         self.primary.as_ref().and_then(|primary| primary.us)

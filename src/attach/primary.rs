@@ -1,4 +1,5 @@
-//! Looks at the primary, as its members tell it each other and as it tells clients. IO.
+//! The checks of `attach` on the primary: members, versions and clocks through its peer URLs;
+//! login, alarms and log retention through its client URLs.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -25,37 +26,37 @@ use crate::pipeline::plan::auth::Access;
 use crate::pipeline::resolve::Rules;
 use crate::text::{Command, Escape as _, Side, message};
 
-/// How long a member may take to answer.
+/// The timeout for a member's response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// Clocks that differ by less are as good as equal; etcd warns from there on, too.
+/// The tolerated clock difference. etcd warns at the same threshold.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
-/// How long the rate of writes is measured at least.
+/// The minimum time over which the write rate is measured.
 const MEASURED: Duration = Duration::from_secs(2);
 
-/// The primary, as its members know it.
+/// The primary, as its members report it at their peer URLs.
 #[derive(Debug)]
 pub(super) struct SurveyedPrimary {
     pub(super) cluster: ClusterId,
     pub(super) members: Vec<Member>,
-    /// The learner that has our URL already.
+    /// The id of the learner that already has this instance's advertised URL.
     pub(super) us: Option<MemberId>,
-    /// Voters that answer.
+    /// The voters that responded.
     pub(super) voters: Vec<Voter>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Voter {
     pub(super) member: Member,
-    /// The peer URL at which it answers.
+    /// The peer URL at which the voter responded.
     pub(super) url: String,
     pub(super) release: Version,
     clock_is_off: Option<Duration>,
-    /// As far as it tells them.
+    /// The voter's command-line flags, as far as it exposes them.
     pub(super) flags: Flags,
 }
 
 impl SurveyedPrimary {
-    /// Asks the members; fails if they cannot be asked, or are not one cluster.
+    /// Queries the members. Fails if they are unreachable or belong to different clusters.
     pub(super) async fn meet(
         config: &Config,
         peers: &Peers,
@@ -87,7 +88,7 @@ impl SurveyedPrimary {
         Ok(primary)
     }
 
-    /// The lowest release that a voter runs.
+    /// The lowest etcd version that a voter runs.
     pub(super) fn release(&self) -> Option<Version> {
         self.voters.iter().map(|voter| voter.release).min()
     }
@@ -160,7 +161,7 @@ impl SurveyedPrimary {
             .unwrap_or(default)
     }
 
-    /// The largest request that a voter takes.
+    /// The largest request that any voter accepts.
     pub(super) fn request_bytes_max(&self) -> u64 {
         let values = self.voters.iter();
         let values = values.filter_map(|voter| voter.flags.number("max-request-bytes"));
@@ -174,7 +175,7 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
     for url in &member.peer_urls {
         let began = Instant::now();
         let clock = members::fetch_clock(tls, url, PATIENCE).await;
-        // The answer is from the middle of this time, or so.
+        // The member read its clock at about the midpoint of the request.
         let ours = SystemTime::now() - began.elapsed() / 2;
         match members::fetch_version(tls, url, PATIENCE).await {
             Ok(versions) => {
@@ -204,17 +205,17 @@ async fn ask(config: &Config, peers: &Peers, member: &Member) -> Result<Voter, S
     Err(format!("{} ({why})", member.name.escaped()))
 }
 
-/// The primary at its client URLs.
+/// A connection to the primary's client API.
 pub(super) struct Open {
     pub(super) cluster: Cluster,
-    /// The used size of its database.
+    /// The used size of the primary's database.
     pub(super) used_bytes: u64,
     at: Instant,
     index: u64,
 }
 
 impl Open {
-    /// Connects as the client that is to add the learner.
+    /// Connects as the user that will add the learner, and checks its permissions and the alarms.
     pub(super) async fn to(
         config: &Config,
         primary: &SurveyedPrimary,
@@ -278,7 +279,7 @@ impl Open {
         }
     }
 
-    /// How long its log waits for a process that is away.
+    /// Reports how long an instance may be down before it needs a snapshot.
     pub(super) async fn check_log(&self, primary: &SurveyedPrimary, report: &mut Checklist<'_>) {
         tokio::time::sleep(MEASURED.saturating_sub(self.at.elapsed())).await;
         let Ok(index) = self.cluster.index().await else {
@@ -310,7 +311,8 @@ impl Open {
     }
 }
 
-/// Who asks the primary: as the options say it, or at the URLs that its members name.
+/// The client settings for the primary: from the options, or else from the client URLs that its
+/// members advertise.
 fn client(
     config: &Config,
     primary: &SurveyedPrimary,

@@ -1,4 +1,5 @@
-//! The checks of `attach`, each with its result and remedy. Pure.
+//! Collects the results of the checks of `attach`, each with its outcome and remedy, for the
+//! command line to print. Pure.
 
 use crate::etcd::commands::Connections;
 use crate::text::{Message, ToMessage};
@@ -7,18 +8,18 @@ use crate::text::{Message, ToMessage};
 #[serde(rename_all = "snake_case")]
 pub enum CheckOutcome {
     Ok,
-    /// It works, and is risky.
+    /// Replication would work, but with a risk.
     Warning,
     Error,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Check {
-    /// In a word or two.
+    /// The name of the check, in a word or two.
     pub what: &'static str,
     pub outcome: CheckOutcome,
     pub found: Message,
-    /// None where there is nothing to do, or `found` says it.
+    /// `None` if no action is needed, or if `found` already contains the remedy.
     pub remedy: Option<Message>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct Checklist<'a> {
 }
 
 impl<'a> Checklist<'a> {
-    /// An empty one; `show` hears each check at once.
+    /// Creates an empty list. `show` is called with each check as it is added.
     pub(super) fn new(connections: Connections, show: &'a mut dyn FnMut(&Check)) -> Self {
         let checks = Vec::new();
         Self {
@@ -90,7 +91,8 @@ impl<'a> Checklist<'a> {
         self.note(Check::error(what, found, remedy));
     }
 
-    /// The result of a series of checks; none if an error ended it, which is noted.
+    /// Returns the value of a series of checks. If the series ended with an error, records that
+    /// error and returns `None`.
     pub(super) fn passed<T>(&mut self, result: Result<T, Check>) -> Option<T> {
         result.map_err(|check| self.note(check)).ok()
     }

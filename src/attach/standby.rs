@@ -1,5 +1,5 @@
-//! Looks at the standby: whether the stream may write to it, and whether it can take everything.
-//! IO.
+//! The checks of `attach` on the standby: whether the stream may write to it, whether it keeps the
+//! primary's revisions, and whether its limits allow everything that the primary accepts.
 
 mod limits;
 mod ordered;
@@ -63,7 +63,7 @@ pub(super) async fn check(
     };
     report.ok("standby", format!("{} {found}", contact.cluster));
     let checkpoint = contact.checkpoint.as_ref();
-    // A stream that waits for a snapshot does not go on from its index.
+    // A stream that waits for a snapshot does not resume from its checkpoint's index.
     if checkpoint.is_none_or(|checkpoint| {
         checkpoint.is_whole() && !checkpoint.resync && !checkpoint.is_watched()
     }) {
@@ -79,8 +79,8 @@ pub(super) async fn check(
 const EXCHANGE: &str = "exchange the URLs of --standby-endpoints and --primary-endpoints, and name the \
                         other cluster's members in --primary-peer-urls";
 
-/// Why the two sides are most likely exchanged, where the one that is named as the standby holds
-/// keys: the other one would be a good standby for it.
+/// Called when the configured standby is not empty. If the configured primary would be a valid
+/// standby for that cluster, the options are probably swapped, and this returns the explanation.
 async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> {
     let scope = &config.replica.scope;
     let claim = Claim {
@@ -102,7 +102,7 @@ async fn exchanged(config: &Config, standby: ClusterId) -> Option<&'static str> 
     })
 }
 
-/// Whether all URLs that answer are of one cluster.
+/// Returns true if all reachable standby endpoints belong to one cluster.
 async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checklist<'_>) -> bool {
     let client = &config.standby;
     let members = Members::new(client.endpoints.clone(), &client.session);
@@ -127,7 +127,7 @@ async fn check_endpoints(config: &Config, contact: &Contact, report: &mut Checkl
     true
 }
 
-/// Whether clients can be moved to it without noticing.
+/// Reports whether the standby is aligned, so that clients can move to it without noticing.
 fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     let is_whole = *config.replica.scope.prefixes() == Prefixes::default();
     if !is_whole || config.replica.revisions != Revisions::Same {
@@ -136,7 +136,7 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
             "the standby has its own: clients read anew when they are moved",
         );
     }
-    // One that holds nothing of the primary yet has no revision in common with it.
+    // A standby that has replicated nothing yet has no revision in common with the primary.
     let held = contact.checkpoint.as_ref();
     if let Some(held) = held.filter(|held| held.is_aligned() && held.index > RaftIndex(0)) {
         let found = match held.merged() {
@@ -159,8 +159,8 @@ fn check_seed(config: &Config, contact: &Contact, report: &mut Checklist<'_>) {
     report.warning("revisions", found, Some(remedy));
 }
 
-/// Whether the stream survives every request that the primary accepts, on each member of both
-/// sides.
+/// Checks that every member of the standby can store the primary's data, and accepts every request
+/// that any member of the primary accepts.
 async fn check_limits(
     config: &Config,
     contact: &Contact,
@@ -192,7 +192,7 @@ async fn check_limits(
         let remedy = format!("start its members with the primary's, which is {TXN_OPS} by default");
         report.warning("limits", found, Some(remedy.into()));
     }
-    // The checks above note only warnings and errors.
+    // The checks above record only warnings and errors.
     if report.count() == noted && !ours.is_empty() {
         report.ok(
             "limits",

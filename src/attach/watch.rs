@@ -1,4 +1,5 @@
-//! Checks a primary that is to be watched, and recognises one that must be. Changes nothing. IO.
+//! The checks of `attach --source watch`, and the detection of primaries (k3s, RKE2) that support
+//! only a watch source. Changes nothing.
 
 use super::primary::SurveyedPrimary;
 use super::report::{Check, Checklist};
@@ -12,7 +13,7 @@ use crate::replica::following;
 use crate::text::{Command, message};
 use crate::watch::{self, NOT_ROOT, NOT_SHARED};
 
-/// All checks for a watch; `show` hears each at once.
+/// Runs all checks for a watch source. `show` is called with each result.
 pub async fn look(config: &Config, client: &Client, show: &mut dyn FnMut(&Check)) -> Vec<Check> {
     let mut report = Checklist::new(config.connections(), show);
     if let Err(fatal) = Box::pin(check(config, client, &mut report)).await {
@@ -54,7 +55,7 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
             None,
         );
     }
-    // A standby that cannot be read is reported below.
+    // An unreadable standby is reported by the standby checks below.
     if let Ok(Some(stored)) = config
         .standby
         .open()
@@ -67,7 +68,7 @@ async fn check(config: &Config, client: &Client, report: &mut Checklist<'_>) -> 
         watched.expect_history_of(&held);
         watched.check_history().await?;
     }
-    // A managed service may hide both, and a watch needs neither.
+    // A managed service may hide the status and the member list, and a watch needs neither.
     let sizes = tokio::try_join!(cluster.status(), cluster.member_list());
     let sizes = sizes.inspect_err(|fatal| report.warning("limits", fatal, None));
     let (used_bytes, members) = sizes
@@ -100,8 +101,9 @@ fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
     }
 }
 
-/// Refuses a learner for the embedded etcd of k3s and RKE2. A copy of one has its keys, too, but
-/// other names of members.
+/// Refuses a learner for the embedded etcd of k3s and RKE2, which promotes every learner to a
+/// voter. A replicated copy of such a cluster has the same keys but different member names, and
+/// gets only a warning.
 ///
 /// # Source
 /// k3s `pkg/etcd/etcd.go`: `AddressKey`, `setName`, `manageLearners`.

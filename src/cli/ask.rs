@@ -1,16 +1,17 @@
-//! Asks a person at the terminal.
+//! Prompts the operator for confirmation on the terminal, for the subcommands that change a
+//! cluster.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use super::report::unwritten;
 use crate::exit::{Exit, Fatal};
 
-/// True if the answer is yes; without a terminal it is no.
+/// True if the operator types `yes`. Always false if standard input is not a terminal.
 pub(super) fn is_confirmed(question: &str) -> Result<bool, Fatal> {
     ask(question).map_err(unwritten)
 }
 
-/// Ends the command with `refusal` unless the answer is yes.
+/// Fails with the message `refusal` unless the operator types `yes`.
 pub(super) fn confirm(question: &str, refusal: &str) -> Result<(), Fatal> {
     match is_confirmed(question)? {
         true => Ok(()),

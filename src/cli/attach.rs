@@ -1,4 +1,4 @@
-//! `etcd-syncer attach` and `etcd-syncer detach`.
+//! The arguments, prompts and output of `etcd-syncer attach` and `etcd-syncer detach`.
 
 use std::io::{self, Write};
 
@@ -78,7 +78,7 @@ fn member(text: &str) -> Result<MemberId, &'static str> {
 #[derive(serde::Serialize)]
 struct Attached<'a> {
     checks: &'a [Check],
-    /// None if nothing was added.
+    /// `None` if no learner was added.
     added: Option<Added>,
 }
 
@@ -124,13 +124,13 @@ fn rows(verb: &Verb) -> impl FnMut(&Check) {
     let screen = Screen::of_stdout();
     move |check: &Check| {
         if !verb.json {
-            // The terminal may be gone; the outcome is in the exit code, too.
+            // The terminal may be closed; the exit code still reports the outcome.
             let _gone = row(check, screen, &mut io::stdout());
         }
     }
 }
 
-/// A watch needs nothing added.
+/// Runs only the checks, because a watch source needs no learner.
 fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fatal> {
     let mut show = rows(verb);
     let looking = Box::pin(look_for_watch(config, client, &mut show));
@@ -152,7 +152,8 @@ fn check_watch(config: &Config, client: &Client, verb: &Verb) -> Result<Exit, Fa
     Ok(Exit::Ok)
 }
 
-/// Adds the learner, unless something is in the way or it is not to be.
+/// Adds the learner, unless a check failed, the learner exists, this is a dry run, or the operator
+/// declines.
 async fn change(
     attaching: &Attaching,
     known: &Preflight,
@@ -193,7 +194,7 @@ async fn change(
     stop("the learner was added and removed again: not all members connect to it")
 }
 
-/// A row of the table.
+/// Prints one check as a table row.
 fn row(check: &Check, screen: Screen, out: &mut impl Write) -> io::Result<()> {
     let word = match check.outcome {
         CheckOutcome::Ok => screen.good("ok      "),

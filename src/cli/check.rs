@@ -1,4 +1,4 @@
-//! `etcd-syncer check`.
+//! The arguments, progress bar and report of `etcd-syncer check`.
 
 use std::io::{self, Write};
 
@@ -56,7 +56,8 @@ fn usage(message: &str) -> Fatal {
     Fatal::new(Exit::Usage, message)
 }
 
-/// Scripts tell a difference from a failure by the exit code.
+/// Maps a general failure to `CannotTell`, so that scripts can distinguish it from a difference by
+/// the exit code.
 fn cannot_tell(mut fatal: Fatal) -> Fatal {
     if fatal.exit == Exit::Failed {
         fatal.exit = Exit::CannotTell;
@@ -126,7 +127,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         .standby
         .connections(Some(&options.primary), &options.stream);
     let cannot_tell = |fatal: Fatal| cannot_tell(fatal).completed(&connections);
-    // Nothing is drawn where no person watches.
+    // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::no_length();
     if let Ok(style) = ProgressStyle::with_template(BAR) {
         bar.set_style(style);

@@ -1,4 +1,4 @@
-//! `etcd-syncer config`.
+//! Implements `etcd-syncer config`: prints each effective setting and its source.
 
 use std::io::{self, Write};
 
@@ -25,7 +25,7 @@ struct Report {
     ignored_variables: Vec<String>,
 }
 
-/// Settings that `run` would refuse are printed too: they help to find the mistake.
+/// Prints the settings even if `run` would reject them, because they help to find the mistake.
 pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
     let program = super::command();
     let all = program
@@ -46,7 +46,7 @@ pub(super) fn main(args: Args, sources: &Sources) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-/// YAML that `--config` reads.
+/// Prints the settings as YAML that `--config` accepts.
 fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     for Setting {
         name,
@@ -72,7 +72,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// In quotes where YAML would read anything but this text.
+/// Formats a YAML scalar, in quotes if YAML would otherwise parse it as a different value.
 fn scalar(text: &str) -> String {
     let read = serde_saphyr::from_str::<serde_json::Value>(text);
     match read {

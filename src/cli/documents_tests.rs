@@ -1,4 +1,5 @@
-//! The documents name only exit codes, files, options, variables and metrics that exist.
+//! Tests that the documentation mentions only exit codes, files, options, environment variables and
+//! metrics that exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
 }
 
-/// The files with this extension at and below these paths, with their texts.
+/// All files with this extension under these paths, with their contents.
 fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
     let mut left: Vec<PathBuf> = paths.iter().map(|it| Path::new(ROOT).join(it)).collect();
     let mut found = Vec::new();
@@ -28,7 +29,7 @@ fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The words in the operator's pages that begin with `prefix`.
+/// All words in the operator documentation that start with `prefix`.
 fn named(prefix: &str) -> BTreeSet<String> {
     let pages = files(&["README.md", "deploy"], "md");
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
@@ -98,7 +99,7 @@ fn paths_in_pages_and_comments_exist() {
     let folders = ["src/", "tests/", "deploy/", "fixtures/", "proto/"];
     let mut missing = Vec::new();
     for (file, text) in [pages, files(&["src", "tests"], "rs")].concat() {
-        // A capital or a star is a placeholder.
+        // A path with a capital letter or an asterisk is a placeholder.
         let is_plain = |c| matches!(c, 'a'..='z' | '0'..='9' | '/' | '.' | '_' | '-');
         let paths = text.split('`').filter(|span| span.chars().all(is_plain));
         let paths = paths.filter(|path| folders.iter().any(|folder| path.starts_with(folder)));
@@ -108,7 +109,7 @@ fn paths_in_pages_and_comments_exist() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// Those of etcd and of other programs that begin with the same word as one of ours.
+/// Options of etcd and other programs whose first word matches that of an etcd-syncer option.
 const OTHER_OPTIONS: &str = "\
     --advertise-client-urls --force-new-cluster --from-key --initial-advertise-peer-urls \
     --initial-cluster-token --listen-client-urls --listen-peer-urls --max-learners \
@@ -145,7 +146,7 @@ fn options_and_variables_exist() {
     }
 }
 
-/// A test of `status::metrics` holds the tables of that page to the code.
+/// A test in `status::metrics` verifies the tables of the metrics page against the code.
 #[test]
 fn metrics_exist() {
     let listed = read("deploy/guide/metrics.md");

@@ -1,4 +1,6 @@
-//! The command line: one file for each subcommand.
+//! The command line: parses the arguments, runs the subcommand and prints its result. `main` calls
+//! this module. There is one submodule for each subcommand or pair of subcommands, plus shared
+//! helpers for parsing, help, prompts, logging and terminal output.
 
 mod ask;
 mod attach;
@@ -96,7 +98,7 @@ enum Command {
 
 const PROCESS: &str = "Process";
 
-/// The definition of the command line, as it is parsed and documented.
+/// The complete definition of the command line, used for both parsing and documentation.
 fn command() -> Definition {
     help::added_to(lenient(Retired::added_to(Cli::command())))
 }
@@ -139,7 +141,7 @@ fn execute(command: Command, sources: &parse::Sources) -> Result<Exit, Fatal> {
     }
 }
 
-/// The runtime of a subcommand.
+/// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
 fn runtime() -> Result<tokio::runtime::Runtime, Fatal> {
     process::say_what_takes_long();
     tokio::runtime::Builder::new_multi_thread()
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn help_fits_a_terminal_and_begins_with_what_is_required() {
+    fn help_fits_80_columns_and_lists_required_options_first() {
         let mut command = command();
         command.build();
         check(&mut command, "");

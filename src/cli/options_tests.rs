@@ -1,4 +1,5 @@
-//! The guide's list of options follows from the definition of the command line.
+//! Generates the guide's list of options from the definition of the command line, and tests that
+//! the checked-in page is up to date.
 
 use std::fmt::Write;
 
@@ -13,7 +14,7 @@ Every option of `run` can be given on the command line, in the environment or in
 `--help` says.
 ";
 
-/// One line for a cell of a table.
+/// Formats text as a single-line Markdown table cell.
 fn cell(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     words.join(" ").replace('|', "\\|").replace('<', "&lt;")
@@ -38,7 +39,7 @@ fn row(text: &mut String, option: &Arg) {
 fn section(text: &mut String, name: &str, command: &Command) {
     let about = command.get_about().map(ToString::to_string);
     writeln!(text, "\n## {name}\n\n{}\n", about.unwrap_or_default()).unwrap();
-    // `config` would repeat all of `run`.
+    // `config` would repeat all options of `run`.
     let is_listed = |option: &&Arg| name != "config" || option.get_env().is_none();
     let options = command
         .get_arguments()

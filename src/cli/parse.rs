@@ -1,4 +1,5 @@
-//! Parses the arguments, and adds options from the environment and a file.
+//! Parses the command line for `cli::main`, and merges in options from the environment and the
+//! configuration file.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ pub(super) struct Sources {
     pub(super) file: File,
 }
 
-/// None if only help was asked for.
+/// Returns `None` if only the help or the version was requested.
 pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>, Fatal> {
     let arguments = without_empty_options(&command, std::env::args_os());
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
@@ -46,7 +47,7 @@ pub(super) fn parse<P: Parser>(mut command: Command) -> Result<Option<Given<P>>,
         file = File::read(path, &find("config"))?;
         file = file.in_effect(&find(verb), given);
         let command = command.mut_subcommand(verb, |subcommand| file.applied_to(subcommand));
-        // Flags and variables were good, so an error now comes from the file.
+        // The flags and variables were valid, so any error now comes from the file.
         matches = read(command).map_err(|error| wrong_in(&file, error))?;
     }
     let options = P::from_arg_matches(&matches).map_err(|error| wrong(&error))?;
@@ -70,7 +71,8 @@ fn wrong(error: &clap::Error) -> Fatal {
     Fatal::new(Exit::Usage, text.trim_start_matches("error: ").trim_end())
 }
 
-/// A password may stand in the file by mistake, so only a number with its unit is repeated.
+/// Converts an error about a value in the file. The file may contain a misplaced password, so the
+/// value is shown only if it is a number with an optional unit.
 fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
     let is_number = |text: &str| {
         let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -87,7 +89,7 @@ fn wrong_in(file: &File, mut error: clap::Error) -> Fatal {
     Fatal::new(Exit::Usage, without_tips).followed_by(place)
 }
 
-/// Removes the variables that are set to nothing.
+/// Makes clap ignore environment variables that are set to an empty value.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty = |arg: &Arg| {
         let value = arg.get_env().and_then(std::env::var_os);
@@ -103,8 +105,8 @@ fn without_empty_variables(command: Command) -> Command {
     command.mut_subcommands(without_empty_variables)
 }
 
-/// Removes the options that are set to nothing, as by `--stream=$STREAM`. One that has no variable
-/// names a file or folder to work on: it stays, and is refused later.
+/// Removes options with an empty value, as produced by `--stream=$STREAM`. An option without an
+/// environment variable specifies a file or directory to work on; it is kept, and rejected later.
 fn without_empty_options(
     command: &Command,
     arguments: impl Iterator<Item = OsString>,
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_that_is_set_to_nothing_is_left_out() {
+    fn option_with_an_empty_value_is_ignored() {
         let command = crate::cli::command();
         for (given, expected) in [
             (
@@ -155,7 +157,7 @@ mod tests {
             ),
             (&["run", "--stream", "x"], &["run", "--stream", "x"]),
             (&["run", "--include-prefix="], &["run", "--include-prefix="]),
-            // They name the data to be brought to the standby.
+            // These options specify the data to write to the standby, so they are kept.
             (
                 &["promote", "--data-dir", ""],
                 &["promote", "--data-dir", ""],

@@ -1,4 +1,4 @@
-//! Signal handling and logging for the subcommands that run for a while.
+//! Sets up signal handling and logging for the subcommands.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
@@ -15,7 +15,8 @@ use crate::config::{LogFormat, Retired};
 use crate::exit::{Exit, Fatal};
 use crate::status::Events;
 
-/// A token that SIGTERM and SIGINT cancel, as soon as `may_end` is done or one of them comes again.
+/// Returns a token that SIGTERM or SIGINT cancels. After the signal, the cancellation waits until
+/// `may_end` completes or a second signal arrives.
 pub(super) fn stop_on_signals(
     may_end: impl Future<Output = ()> + Send + 'static,
 ) -> Result<CancellationToken, Fatal> {
@@ -43,8 +44,8 @@ pub(super) fn stop_on_signals(
     Ok(stop)
 }
 
-/// Lets an interactive command log why it is waiting, on standard error and without a date. Nothing
-/// if there is a log already.
+/// Sets up minimal logging to standard error, without timestamps, so that an interactive command
+/// can report what it is waiting for. Does nothing if logging is already set up.
 pub(super) fn say_what_takes_long() {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let words = tracing_subscriber::fmt::layer()
@@ -57,16 +58,17 @@ pub(super) fn say_what_takes_long() {
     let _has_log = registry.try_init();
 }
 
-/// For the first lines of the log, which starts after the options are checked.
+/// The retired options that were passed. They are logged later, because logging starts only after
+/// the options are validated.
 static RETIRED: OnceLock<Vec<&'static Retired>> = OnceLock::new();
 
-/// Keeps the retired options that were given until there is a log to name them in.
+/// Stores the retired options that were passed, until logging has started.
 pub(super) fn note_retired(given: Vec<&'static Retired>) {
     let _is_first = RETIRED.set(given);
 }
 
-/// Log lines go to standard error; `RUST_LOG` chooses which, by default those of `level`. All of
-/// level info are events, too.
+/// Starts logging to standard error, filtered by `RUST_LOG` or else by `level`. Every line of level
+/// info or above is also recorded in `events`, for the status page.
 pub(super) fn start_log(format: LogFormat, level: tracing::Level, events: Events) {
     let chosen = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         EnvFilter::new(format!(

@@ -1,4 +1,4 @@
-//! A bar for a person who waits for a snapshot at a terminal.
+//! The progress bar that `run` shows on a terminal while it receives and installs a snapshot.
 
 use std::io::IsTerminal;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ const PERIOD: Duration = Duration::from_millis(200);
 const RECEIVING: &str = "{msg} {bytes} at {bytes_per_sec} [{elapsed}]";
 const WRITING: &str = "{msg} {wide_bar} {pos}/{len} keys, {eta} left [{elapsed}]";
 
-/// Shows snapshots as they come in, until the process ends; nothing if no person watches.
+/// Spawns a task that shows the progress of each snapshot until the process exits. Does nothing if
+/// standard error is not a terminal.
 pub(super) fn watch(board: Arc<Board>) {
     if std::io::stderr().is_terminal() {
         tokio::spawn(async move {

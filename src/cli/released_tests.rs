@@ -1,4 +1,5 @@
-//! Command lines, variables and files that were written for earlier releases still work.
+//! Tests that command lines, environment variables and configuration files written for earlier
+//! releases of etcd-syncer still work.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use super::command;
 use crate::config::{Config, File, Retired, RunArgs};
 use crate::status::released;
 
-/// The subcommand and its option, if there are both.
+/// Finds the option `flag` of the subcommand at `path`.
 fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a Arg> {
     let name = flag.strip_prefix("--").unwrap();
     let is_it = |option: &&Arg| {
@@ -19,14 +20,14 @@ fn find<'a>(mut command: &'a Command, path: &[&str], flag: &str) -> Option<&'a A
     for name in path {
         command = command.find_subcommand(name)?;
         let own = command.get_arguments().find(is_it);
-        // Options of the whole program can be given here, too.
+        // Global options are accepted by subcommands too.
         found = own.or(found.filter(|option| option.is_global_set()));
     }
     found
 }
 
 #[test]
-fn every_option_and_its_variable_is_still_taken() {
+fn every_released_option_and_variable_is_still_accepted() {
     let mut command = command();
     command.build();
     for folder in released() {
@@ -70,7 +71,7 @@ fn every_configuration_file_is_still_understood() {
 }
 
 #[test]
-fn values_mean_what_they_meant() {
+fn released_configuration_values_keep_their_meaning() {
     let of = |name: &str| read(&released_file(name));
     let (lists, retired) = of("61993ad/typed/lists.yaml");
     let standby = ["http://127.0.0.1:18610", "http://127.0.0.1:18611"];
@@ -104,7 +105,7 @@ fn values_mean_what_they_meant() {
 }
 
 #[test]
-fn a_retired_option_is_taken_as_a_flag() {
+fn retired_option_is_accepted_on_the_command_line() {
     for verb in ["run", "replay"] {
         let data_dir = ["--data-dir", "x"];
         let arguments = ["etcd-syncer", verb, "--standby-lease-ttl=24h"].into_iter();

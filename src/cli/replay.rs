@@ -1,4 +1,4 @@
-//! `etcd-syncer replay`.
+//! The arguments and report of `etcd-syncer replay`.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -97,7 +97,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         let replayed = Box::pin(replay::run(standby.open(), options, stop)).await;
         replayed.map_err(|fatal| fatal.completed(&connections))
     })?;
-    // As a `Value`, its fields are printed in alphabetical order.
+    // Converting to a `Value` prints the fields in alphabetical order.
     report::print(&json!(done), args.json, |_, out| print(&done, out))?;
     Ok(Exit::Ok)
 }

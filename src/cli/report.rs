@@ -1,4 +1,4 @@
-//! Prints a command's report: in words, or as JSON for a program. IO.
+//! Prints a subcommand's report to standard output, as text or as JSON.
 
 use std::io::{self, Write as _};
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::text::Screen;
 use crate::exit::{Exit, Fatal};
 
-/// Prints a report in `words`, or as JSON.
+/// Prints a report as JSON, or as text formatted by `words`.
 pub(super) fn print<R: Serialize>(
     report: &R,
     as_json: bool,
@@ -21,13 +21,13 @@ pub(super) fn print<R: Serialize>(
     say(String::from_utf8_lossy(&text).trim_end())
 }
 
-/// Prints lines of prose, fitted to the terminal.
+/// Prints prose, wrapped to the terminal's width.
 pub(super) fn say(text: &str) -> Result<(), Fatal> {
     let text = Screen::of_stdout().fitted(text);
     unless_closed(writeln!(io::stdout(), "{text}"))
 }
 
-/// A reader that has seen enough, such as `head`, is no error, and changes no exit code.
+/// Ignores a broken pipe: a reader that exits early, such as `head`, must not change the exit code.
 pub(super) fn unless_closed(written: io::Result<()>) -> Result<(), Fatal> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -42,7 +42,7 @@ pub(super) fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
     unless_closed(printed)
 }
 
-/// The end of a command whose output cannot be written.
+/// The error for output that cannot be written.
 pub(super) fn unwritten(error: io::Error) -> Fatal {
     Fatal::new(Exit::Failed, format!("write the output: {error}"))
 }

@@ -1,4 +1,5 @@
-//! `etcd-syncer resync`.
+//! The arguments and output of `etcd-syncer resync`, which makes a stream start again from a
+//! snapshot.
 
 use super::report::say;
 use crate::client::aloud;
@@ -25,7 +26,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let before = done.map_err(|error| Fatal::new(exit(&error), error));
     let before = before.map_err(|fatal| fatal.completed(&connections))?;
     let again = match before.member {
-        // After a way back the learner is still to be added.
+        // After `switch --back`, no learner has been added yet.
         MemberId(0) => "add the learner to the primary".to_owned(),
         member => format!("remove learner {member} from the primary and add it again"),
     };

@@ -1,4 +1,5 @@
-//! `etcd-syncer run`.
+//! The entry point of `etcd-syncer run`: sets up logging, status and signal handling, and starts
+//! the daemon.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use crate::config::RunArgs;
 use crate::exit::{Exit, Fatal};
 use crate::status::{Board, Events};
 
-/// How long files may still be read or written at the end.
+/// How long the shutdown waits for blocking file operations.
 const FILES_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn main(args: RunArgs, file: Option<PathBuf>) -> Result<Exit, Fatal> {

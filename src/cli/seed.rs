@@ -1,4 +1,4 @@
-//! `etcd-syncer seed`.
+//! The arguments and report of `etcd-syncer seed`, including the commands that it suggests next.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         }
     };
     for (_, url) in &args.initial_cluster {
-        // The URL is not repeated: it may be invalid because it contains a password.
+        // The error omits the URL, which may be invalid because it contains a password.
         Target::parse(url).map_err(|why| {
             let message = format!("--initial-cluster: a URL in it cannot be used: {why}");
             Fatal::new(Exit::Usage, message)
@@ -114,14 +114,14 @@ fn member(text: &str) -> Result<(String, String), &'static str> {
     }
 }
 
-/// The report on the written file, and the commands that make a standby of it.
+/// The report on the written file, and the commands that turn the file into a running standby.
 #[derive(serde::Serialize)]
 struct Next<'a> {
     #[serde(flatten)]
     report: &'a SeedReport,
-    /// One for each member.
+    /// One command for each member.
     restore: Vec<Command>,
-    /// None for a watch.
+    /// `None` for a watch source.
     add_learner: Option<Command>,
     run: Command,
 }
@@ -135,7 +135,8 @@ impl<'a> Next<'a> {
     ) -> Self {
         let mut list = members.iter().map(|(name, url)| format!("{name}={url}"));
         let list = list.join(",");
-        // No other cluster may have it, least of all the primary.
+        // etcd derives the cluster id from the token, so it must differ from the primary's and
+        // others'.
         let token = format!("seed-{}-{}", report.primary, report.revision);
         let names = members.iter().map(|(name, _)| name).unique();
         let restore = names.map(|name| {
@@ -229,7 +230,7 @@ mod tests {
     use crate::etcd::ids::{RaftIndex, Revision, Term};
 
     #[test]
-    fn a_member_is_restored_by_a_command_of_its_own() {
+    fn each_member_gets_its_own_restore_command() {
         let report = SeedReport {
             file: "my seed.db".into(),
             bytes: 0,

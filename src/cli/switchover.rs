@@ -1,4 +1,5 @@
-//! `etcd-syncer promote` and `etcd-syncer switch`.
+//! The arguments, prompts and progress output of `etcd-syncer promote`, `switch` and `drill`. The
+//! submodules handle `switch --back` and format the reports.
 
 mod back;
 mod text;
@@ -214,7 +215,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
 
 async fn hold(options: &Clusters, time: Duration) -> Result<(), Fatal> {
     let mut err = io::stderr();
-    // The terminal may be gone; the work goes on.
+    // Continue even if the terminal is closed.
     let text = humantime::format_duration(time);
     let _gone = writeln!(err, "\nrenewing leases for {text}: move clients now");
     let left = switchover::hold_leases(options, time).await?;
@@ -281,7 +282,7 @@ fn check_and_execute(args: &Common, mut options: Clusters, kind: Move) -> Result
         if options.handover.on_open.is_none() {
             return moving.await;
         }
-        // The hook has a process group of its own, which a signal to this command does not reach.
+        // The hook runs in its own process group, which a signal to this command does not reach.
         let stop = super::process::stop_on_signals(std::future::ready(()))?;
         let interrupted = "interrupted, and --on-open was killed if it ran: run this again";
         let moved = stop.run_until_cancelled(moving).await;
@@ -320,7 +321,8 @@ async fn execute(
     Err(Fatal::new(Exit::Failed, message))
 }
 
-/// Reports the missing entries and the effects on clients. Only a switch-over has a `course`.
+/// Prints the caveats, the missing entries and the impact on clients. `course` is set only for a
+/// switchover.
 async fn forecast(
     clusters: &Clusters,
     known: &Assessment,
@@ -368,7 +370,8 @@ async fn forecast(
     })
 }
 
-/// The terminal may be gone; the work goes on.
+/// Prints a finished step. Write errors are ignored, so that a closed terminal does not interrupt a
+/// promotion.
 fn show(done: &Done) {
     let _gone = writeln!(io::stderr(), "{:>7.2} s  {}", done.seconds, done.what);
 }

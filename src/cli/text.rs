@@ -1,13 +1,13 @@
-//! Text for a terminal: colours and lines that fit. Pure except for detecting the terminal.
+//! Colours and word wrapping for the output of the subcommands, adapted to the terminal.
 
 use std::fmt::Write as _;
 use std::io::IsTerminal;
 
-/// Where text is shown; by default a file or a pipe.
+/// The properties of the output device. The default describes a file or a pipe.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Screen {
     has_colours: bool,
-    /// The width of a terminal.
+    /// The terminal's width; `None` for a file or a pipe.
     columns: Option<usize>,
 }
 
@@ -44,7 +44,7 @@ impl Screen {
         }
     }
 
-    /// Breaks prose between words on a terminal. Indented lines are commands, and stay whole.
+    /// Wraps prose if the output is a terminal. Indented lines are commands, and are not wrapped.
     pub(super) fn fitted(self, text: &str) -> String {
         let lines = text.split('\n').map(|line| match self.columns {
             Some(_) if !line.starts_with(' ') => self.wrapped(line, 0),
@@ -53,13 +53,13 @@ impl Screen {
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// Breaks a text whose first line begins at this column; the others begin there, too.
-    /// Commands, which stand between backticks, stay whole: they are pasted.
+    /// Wraps text that starts at column `indent`, and indents the following lines to match.
+    /// Commands between backticks are not broken, so that they can be pasted.
     pub(super) fn wrapped(self, text: &str, indent: usize) -> String {
         let mut out = String::new();
         for (number, line) in text.split('\n').enumerate() {
             if number > 0 {
-                // A String takes everything.
+                // Writing to a String cannot fail.
                 let _ = write!(out, "\n{:indent$}", "");
             }
             let mut column = indent;

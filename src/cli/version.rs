@@ -1,5 +1,5 @@
-//! `etcd-syncer version`, and the files generated from the definition of the command line:
-//! completions and manual pages.
+//! Implements `etcd-syncer version`, `completions` and `man-pages`. The last two are generated from
+//! the definition of the command line.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -34,8 +34,8 @@ pub(super) struct ManPages {
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The commit that this program was built from. None if the build was neither told nor in a
-/// checkout.
+/// The commit that this binary was built from. `None` if the build ran outside a Git checkout and
+/// no commit was passed to it.
 pub(super) fn commit() -> Option<&'static str> {
     Some(env!("ETCD_SYNCER_COMMIT")).filter(|commit| !commit.is_empty())
 }
@@ -44,13 +44,13 @@ pub(super) fn commit() -> Option<&'static str> {
 struct Known {
     version: &'static str,
     commit: Option<&'static str>,
-    /// The last release of each line of etcd whose rules are known.
+    /// For each minor version of etcd, the latest patch version whose rules are known.
     etcd: Vec<String>,
 }
 
 fn known() -> Known {
     let lines = (0..).map(|minor| Version::new(3, minor, 0));
-    // Lines before the first known one and after the last have no known release.
+    // Minor versions outside the supported range have no known patch version.
     let known = lines
         .map(Version::last_known)
         .skip_while(Option::is_none)
@@ -81,10 +81,11 @@ pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
 }
 
 fn completion_script(shell: Shell) -> String {
-    // The library panics if it cannot write.
+    // Generate into a buffer, because `clap_complete` panics on a write error.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut super::command(), "etcd-syncer", &mut script);
-    // For bash it spells a program name with a dash in two ways, so that no subcommand matches.
+    // For bash, `clap_complete` escapes the dash in the program name in two different ways, so that
+    // no subcommand would match.
     String::from_utf8_lossy(&script).replace("etcd__subcmd__syncer", "etcd__syncer")
 }
 
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_releases_that_are_known_are_told() {
+    fn known_etcd_versions_are_listed() {
         let etcd = known().etcd;
         assert!(etcd.len() >= 4 && etcd[0].starts_with("3.4."), "{etcd:?}");
     }

@@ -1,4 +1,5 @@
-//! `etcd-syncer allow-deletions`, and `check` for a stream from ZooKeeper.
+//! The subcommands for a ZooKeeper source: `etcd-syncer allow-deletions`, and `check` with
+//! `--zookeeper-servers`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -70,12 +71,12 @@ struct Report {
     scope: String,
     nodes: usize,
     zxid: i64,
-    /// Complete lists.
+    /// All affected keys for each kind of finding.
     keys: BTreeMap<Finding, Vec<String>>,
     seconds: f64,
-    /// There is no stream yet.
+    /// True if the stream does not exist yet.
     is_preview: bool,
-    /// The state of the running process, if keys differ.
+    /// The state of the running instance, if keys differ.
     process: Option<String>,
 }
 
@@ -105,7 +106,7 @@ impl Report {
     }
 }
 
-/// Sends the requests for a repair, if any, and compares.
+/// Sends the repair requests, if any, and then compares the ZooKeeper tree with the standby.
 pub(super) async fn check(
     (ensemble, given): (&Ensemble, Scope),
     standby: &Client,

@@ -1,5 +1,6 @@
-//! Options of the links to client URLs, of the standby and of the primary. The names of those for
-//! TLS are etcdctl's own, with the cluster in front.
+//! The options for connecting to the client URLs of the standby and the primary, and the validated
+//! settings that all subcommands use. The TLS options have etcdctl's names, prefixed with the
+//! cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -157,25 +158,25 @@ pub struct PrimaryArgs {
     primary_password_file: Option<PathBuf>,
 }
 
-/// A cluster at its client URLs, and who we are to it.
+/// The validated settings for connecting and logging in to a cluster's client API.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub endpoints: Vec<String>,
-    /// The name of our own user.
+    /// The name of etcd-syncer's user.
     pub user: String,
-    /// How that user gets in.
+    /// How that user logs in.
     pub access: Access,
     pub session: AuthSession,
-    /// How long one request may take.
+    /// The timeout for one request.
     pub timeout: Duration,
-    /// The same for printed commands.
+    /// The connection options for suggested commands.
     pub reached: Reached,
     /// Set for a standby that gets ordered writes.
     pub peer_port: Option<PeerPort>,
 }
 
 impl Client {
-    /// The options for commands about this primary alone.
+    /// The connection options for suggested commands that involve only this primary.
     #[must_use]
     pub fn primary_connections(&self) -> Connections {
         Connections {
@@ -184,7 +185,7 @@ impl Client {
         }
     }
 
-    /// The options for commands about a stream whose standby this is.
+    /// The connection options for suggested commands about a stream into this standby.
     #[must_use]
     pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
         Connections {
@@ -196,8 +197,7 @@ impl Client {
         }
     }
 
-    /// The cluster, whose questions are repeated for so long if it does not answer. Nothing is
-    /// connected yet.
+    /// Creates a client that retries requests for up to `patience`. Does not connect yet.
     #[must_use]
     pub fn cluster(&self, role: Role, patience: Duration) -> Cluster {
         let options = ClusterOptions {
@@ -210,12 +210,13 @@ impl Client {
         Cluster::new(options, self.session.clone())
     }
 
-    /// The cluster for a command, once it answers.
+    /// Creates a client for a command, and waits until the cluster responds.
     pub async fn connect(&self, role: Role) -> Result<Cluster, Fatal> {
         self.cluster(role, PATIENCE).connected().await
     }
 
-    /// The standby as a command reads and writes it.
+    /// Creates the client through which a command reads and writes the standby. Does not connect
+    /// yet.
     #[must_use]
     pub fn open(&self) -> Etcd {
         Etcd::new(self.cluster(Role::STANDBY, PATIENCE)).with_peer_port(self.peer_port.clone())
@@ -223,7 +224,7 @@ impl Client {
 }
 
 impl StandbyArgs {
-    /// Checks the options, and reads the files that they name.
+    /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<Client, ConfigError> {
         let endpoints = required_list("standby-endpoints", self.standby_endpoints)?;
         let name = self.standby_server_name.iter();
@@ -251,7 +252,7 @@ impl StandbyArgs {
         Ok(client)
     }
 
-    /// Oldest version of TLS that is spoken on any link.
+    /// The minimum TLS version for all connections.
     #[must_use]
     pub fn min_version(&self) -> MinVersion {
         self.tls.min_version
@@ -259,7 +260,7 @@ impl StandbyArgs {
 }
 
 impl PrimaryArgs {
-    /// None without a URL.
+    /// Validates the options. Returns `None` if no endpoint is set.
     pub fn check(self, min_version: MinVersion) -> Result<Option<Client>, ConfigError> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
         if endpoints.is_empty() {
@@ -289,22 +290,23 @@ impl PrimaryArgs {
         client.check().map(Some)
     }
 
-    /// For a command that needs the primary; `missing` is its error without a URL.
+    /// Like `check`, for a command that needs the primary. `missing` is the error message if no
+    /// endpoint is set.
     pub fn required(self, min_version: MinVersion, missing: &str) -> Result<Client, Fatal> {
         let client = self.check(min_version)?;
         client.ok_or_else(|| Fatal::new(Exit::Usage, missing))
     }
 }
 
-/// With a majority it answers in milliseconds.
+/// The request timeout for the primary, which responds within milliseconds if it has a quorum.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a command repeats a question: a new leader is there by then.
+/// How long a command retries a request: long enough for a leader election.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 struct Parts {
     endpoints: Vec<String>,
-    /// For [`Reached::more`].
+    /// Additional options for [`Reached::more`].
     more: Vec<String>,
     protection: Protection,
     server_name: Option<String>,
@@ -316,7 +318,7 @@ struct Parts {
 
 impl Parts {
     fn check(self) -> Result<Client, ConfigError> {
-        // As for etcdctl, HOST:PORT alone is protected if there are options for that.
+        // As in etcdctl, a bare HOST:PORT uses TLS if any TLS option is set.
         let scheme = self.protection.given().map_or("http", |_| "https");
         let complete = |url: String| match url.contains("://") {
             true => url,

@@ -1,4 +1,5 @@
-//! The value that each option has in the end, and where it came from. Secrets are left out.
+//! Determines the effective value and the source of each option, for `etcd-syncer config`. Secrets
+//! are omitted.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::tls::shown_path;
 #[derive(Debug, Serialize)]
 pub struct Setting {
     pub name: String,
-    /// As it could be typed; none for a secret, or a text that may be one.
+    /// The value in the syntax of the option. `None` for a secret, or for text that may be one.
     pub value: Option<String>,
     #[serde(flatten)]
     pub source: OptionOrigin,
@@ -32,7 +33,7 @@ pub enum OptionOrigin {
     Default,
 }
 
-/// The options of `run` that have a value. `config` is none if they make no sense together.
+/// Lists the options of `run` that have a value. `config` is `None` if validation failed.
 #[must_use]
 pub fn settings(
     run: &Command,
@@ -105,11 +106,11 @@ fn derived(config: &Config, name: &str) -> Option<String> {
     }
 }
 
-/// The value as it was understood: `1MiB` is 1048576.
+/// The value in its parsed form: `1MiB` is shown as 1048576.
 fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
     let id = option.get_id().as_str();
     if let Ok(Some(path)) = matches.try_get_one::<PathBuf>(id) {
-        // A file that does not exist may be the password or the key itself.
+        // A path that does not exist may be the password or the private key itself.
         let text = path.display().to_string();
         let is_output = ["data_dir", "capture", "dump_state"].contains(&id);
         let is_path = !id.contains("password") && shown_path(path) == text;
@@ -143,7 +144,7 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
     Some(texts.join(","))
 }
 
-/// None if the option has values of another type.
+/// Formats each value of an option. Returns `None` if the values are not of type `T`.
 fn each<T: Clone + Send + Sync + 'static>(
     matches: &ArgMatches,
     id: &str,

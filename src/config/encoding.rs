@@ -1,4 +1,5 @@
-//! Decodes text files as editors and PowerShell save them. Pure.
+//! Decodes configuration and password files in the encodings that editors and PowerShell produce.
+//! Pure.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
@@ -8,7 +9,7 @@ pub(super) struct NotText {
     line: usize,
 }
 
-/// UTF-8 or UTF-16, with or without a byte-order mark, which is removed.
+/// Decodes UTF-8 or UTF-16, and removes a byte-order mark if there is one.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let without_bom: &Encoding = match bytes {
         [1..=127, 0, ..] => UTF_16LE,

@@ -1,4 +1,5 @@
-//! The errors that make a configuration unusable.
+//! `ConfigError`, the errors from reading and validating the configuration. All exit with the usage
+//! code.
 
 use std::path::PathBuf;
 
@@ -6,27 +7,26 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::scope;
 use crate::tls;
 
-/// A configuration that cannot be used.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// An option that has no default was not given.
+    /// A required option is not set.
     #[error("--{0} is missing: give it as a flag, as {1} in the environment, or in --config")]
     Missing(&'static str, String),
     #[error("the variable {name} is no option: did you mean {meant}? If not, unset it")]
     Misspelt { name: String, meant: String },
-    /// An option has a value that cannot be used.
+    /// An option has an invalid value.
     #[error("--{option} {value:?}: {why}")]
     Value {
-        /// The option.
+        /// The option's name, without the leading dashes.
         option: &'static str,
-        /// The value as it was given.
         value: String,
-        /// Why it is invalid, and the expected form.
+        /// The reason, and the expected form.
         why: &'static str,
     },
     #[error("--{0} is for an etcd primary, and --zookeeper-servers takes the place of that: {1}")]
     NotForZooKeeper(&'static str, &'static str),
-    /// Options for TLS that nothing uses.
+    /// TLS options are set for a connection that has no `https://` URL.
     #[error(
         "{0} is given, but no URL of that link begins with https://: connections would not be \
          protected; use https:// in the URLs, or leave the option out"
@@ -49,29 +49,26 @@ pub enum ConfigError {
          name is {certified:?}: use that name, or give a password"
     )]
     OtherUser { given: String, certified: String },
-    /// Prefixes do not make sense together.
+    /// The prefix options are inconsistent.
     #[error(transparent)]
     Scope(#[from] scope::ScopeError),
-    /// The file cannot be read.
+    /// The configuration file cannot be read.
     #[error("read the configuration {place}: {source}")]
     Read {
-        /// Which.
+        /// The path, in a form that is safe to print.
         place: String,
-        /// Why not.
         source: std::io::Error,
     },
-    /// A password cannot be used.
+    /// A password is unreadable or invalid.
     #[error("the password in {place}: {why}")]
     Password {
-        /// The file or the variable.
+        /// The file or the environment variable.
         place: String,
-        /// Why it is invalid.
         why: String,
     },
-    /// The file is malformed.
+    /// The configuration file is malformed.
     #[error("read the configuration {}: {why}", path.display())]
     Parse {
-        /// Which.
         path: PathBuf,
         /// The position and the kind of the error.
         why: String,

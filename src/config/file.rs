@@ -1,8 +1,9 @@
-//! A file of options: YAML, whose keys are the flags' names, as in etcd's own configuration file.
+//! Reads the `--config` file: YAML whose keys are the names of the flags, as in etcd's own
+//! configuration file.
 //!
-//! Its values replace the defaults, so flags and the environment override them, and values are read
-//! as those of flags are. A password may stand in the file by mistake, so no error repeats a value
-//! from it.
+//! The file's values replace clap's defaults, so flags and environment variables override them, and
+//! they are parsed like flag values. The file may contain a misplaced password, so no error quotes
+//! a value from it.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -20,7 +21,7 @@ use super::values::is_left_out;
 use super::{ConfigError, Urls, encoding};
 use crate::tls::shown_path as shown;
 
-/// The options of a file; by default there is none.
+/// The options in a configuration file. The default value stands for no file.
 #[derive(Debug, Default)]
 pub struct File {
     path: PathBuf,
@@ -31,7 +32,8 @@ pub struct File {
 struct Entry {
     name: String,
     line: u64,
-    /// Empty for an option that is set to nothing, as templates leave them. It keeps its default.
+    /// Empty for an option without a value, as templates often produce. Such an option keeps its
+    /// default.
     values: Vec<String>,
 }
 
@@ -42,17 +44,17 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
 }
 
 impl File {
-    /// None without a file.
+    /// `None` if there is no file.
     #[must_use]
     pub fn absolute_path(&self) -> Option<PathBuf> {
         (self.path != Path::new("")).then(|| absolute(&self.path))
     }
 
-    /// Reads a file.
+    /// Reads a configuration file.
     ///
     /// # Errors
-    /// [`ConfigError::Read`] and [`ConfigError::Parse`], for a key too that no option of `known`
-    /// has.
+    /// [`ConfigError::Read`], or [`ConfigError::Parse`], which includes a key that is not an option
+    /// of `known`.
     pub fn read(path: &Path, known: &Command) -> Result<Self, ConfigError> {
         let bytes = read_bounded(path).map_err(|source| ConfigError::Read {
             place: shown(path),
@@ -66,7 +68,7 @@ impl File {
         }
     }
 
-    /// Without the options that `command` lacks, or that flags and variables override.
+    /// Drops the options that `command` does not have, or that a flag or variable overrides.
     #[must_use]
     pub fn in_effect(mut self, command: &Command, given: &ArgMatches) -> Self {
         self.entries.retain(|entry| {
@@ -77,7 +79,7 @@ impl File {
         self
     }
 
-    /// The command with these defaults, as far as it has the options.
+    /// Sets the file's values as the defaults of the matching options of `command`.
     #[must_use]
     pub fn applied_to(&self, command: Command) -> Command {
         command.mut_args(|option| match self.entry(&option) {
@@ -91,12 +93,13 @@ impl File {
         entries.find(|entry| is_named(option, &entry.name) && !entry.values.is_empty())
     }
 
-    /// The file and the line that give an option its value.
+    /// The file and the line that set an option.
     pub(super) fn place_of(&self, option: &Arg) -> Option<(&Path, u64)> {
         self.entry(option).map(|entry| (&*self.path, entry.line))
     }
 
-    /// An error message, followed by the line of the first option that it names.
+    /// Returns a suffix for an error message, with the file and line of the first option that the
+    /// message mentions. `None` if the file does not contain that option.
     #[must_use]
     pub fn locate(&self, message: &str) -> Option<String> {
         let mut words = message.split(|c: char| !c.is_ascii_lowercase() && c != '-');
@@ -113,7 +116,7 @@ impl File {
     }
 }
 
-/// The path may lead to a database by mistake, or to a device without an end.
+/// Limits the size, because the path may mistakenly refer to a database or an endless device.
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     const BYTES_MAX: u64 = 1 << 20;
     let mut bytes = Vec::new();
@@ -125,7 +128,8 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// An option without a variable is another one by the same name, such as `replay --data-dir`.
+/// An option without an environment variable is a different option with the same name, such as
+/// `replay --data-dir`, and does not match.
 fn is_named(option: &Arg, name: &str) -> bool {
     option.get_long() == Some(name) && option.get_env().is_some()
 }
@@ -146,7 +150,7 @@ fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String> {
             .take()
             .or_else(|| Some((at, repetition(&error)?)))
             .unwrap_or_else(|| {
-                // The parser blames a tab on the value in the line before it.
+                // The parser reports a tab at the value on the previous line.
                 let mut near = (1..)
                     .zip(text.lines())
                     .filter(|(number, _)| (at..=at + 1).contains(number));
@@ -158,7 +162,7 @@ fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, String> {
     })
 }
 
-/// In place of the parser's own message, which would quote the file.
+/// Replaces the parser's own message, which would quote the file.
 const EXPECTED: &str = "expected a line as `name-of-option: value`, not indented and with a blank \
                         after the colon, where the value is a text with commas, or a list of texts";
 const TYPE_AGAIN: &str = "it has a no-break space or an invisible character: type the line again";
@@ -166,7 +170,7 @@ const TYPE_AGAIN: &str = "it has a no-break space or an invisible character: typ
 fn repetition(error: &serde_saphyr::Error) -> Option<String> {
     use serde_saphyr::Error::{DuplicateMappingKey, MultipleDocuments};
     let error = error.without_snippet();
-    // The name is that of an option, or its first use would have been refused.
+    // The key is safe to print: if it were not an option, its first use would have been rejected.
     if let DuplicateMappingKey { key, .. } = error {
         return Some(format!("{} is given twice: remove one", key.as_ref()?));
     }
@@ -174,7 +178,7 @@ fn repetition(error: &serde_saphyr::Error) -> Option<String> {
         .then(|| "a second YAML document begins: remove the `---` before it".to_owned())
 }
 
-/// The cause of a syntax error, where it is hard to see.
+/// Explains the causes of syntax errors that are hard to see.
 fn typing_error(line: &str) -> Option<&'static str> {
     if line.trim_start_matches(' ').starts_with('\t') {
         Some("it is indented with a tab: YAML needs spaces")
@@ -189,13 +193,13 @@ fn typing_error(line: &str) -> Option<&'static str> {
     }
 }
 
-/// Characters that come with text from web pages and word processors.
+/// Characters that text copied from web pages and word processors may contain.
 const INVISIBLE: [char; 4] = ['\u{a0}', '\u{202f}', '\u{200b}', '\u{feff}'];
 const CURLY_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}'];
 
 struct Entries<'a> {
     options: &'a Command,
-    /// The line and the reason, if the YAML is sound and an entry is not.
+    /// The line and the reason, if the YAML is well-formed but an entry is invalid.
     refusal: &'a Cell<Option<(u64, String)>>,
 }
 
@@ -232,7 +236,8 @@ impl<'de> Visitor<'de> for Entries<'_> {
     }
 }
 
-/// A name is repeated only if it resembles one of ours: anything else may be a password.
+/// The error for an unknown key. The key is quoted only if it resembles an option, because anything
+/// else may be a password.
 fn no_option(options: &Command, name: &str) -> String {
     if name.contains(INVISIBLE) {
         return TYPE_AGAIN.to_owned();
@@ -250,7 +255,8 @@ fn no_option(options: &Command, name: &str) -> String {
     }
 }
 
-/// The value of an option; a list is one text with commas, as etcd writes it, or a YAML list.
+/// Deserializes an option's value. A list is either a comma-separated string, as in etcd's
+/// configuration file, or a YAML list.
 struct Values<'a>(&'a Arg);
 
 impl<'de> DeserializeSeed<'de> for Values<'_> {
@@ -268,7 +274,7 @@ impl<'de> Visitor<'de> for Values<'_> {
         f.write_str("a text with commas, or a list of texts")
     }
 
-    /// Null is nothing, as an empty text is.
+    /// Null is treated like an empty string.
     fn visit_none<E>(self) -> Result<Self::Value, E> {
         Ok(vec![String::new()])
     }
@@ -277,7 +283,7 @@ impl<'de> Visitor<'de> for Values<'_> {
         if self.0.get_value_delimiter().is_some() {
             yaml.deserialize_any(self)
         } else {
-            // As it is written, also if it looks like a number.
+            // Keep the text as written, even if it looks like a number.
             yaml.deserialize_str(self)
         }
     }
@@ -292,7 +298,7 @@ impl<'de> Visitor<'de> for Values<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
         let mut texts = Vec::new();
         while let Some(text) = seq.next_element::<String>()? {
-            // A comma in one element is part of it, unless the elements are URLs.
+            // A comma inside a list element is literal, unless the elements are URLs.
             let is_url = self.0.get_value_parser().type_id() == TypeId::of::<Urls>();
             texts.push(if is_url {
                 text

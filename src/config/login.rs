@@ -1,5 +1,6 @@
-//! Who we are to a cluster: a name, and a password that is never an argument, as those are shown to
-//! everybody on the machine.
+//! Determines the user and the password with which etcd-syncer logs in to a cluster. A password
+//! comes from a file or the environment, never from an argument, which every user of the host could
+//! see.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +11,11 @@ use crate::pipeline::plan::auth::Access;
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Where the password of a user of ours may be.
+/// The environment variable and the file option from which a password can come.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PasswordSource {
     pub(super) variable: &'static str,
-    /// The option that names a file is this with `-file`.
+    /// The name of the file option, without its `-file` suffix.
     pub(super) name: &'static str,
 }
 
@@ -37,15 +38,16 @@ const BOM: &str = "\u{feff}";
 
 pub(super) struct Password {
     pub(super) secret: Secret,
-    /// Set if it began with a byte-order mark. Earlier releases took the mark for a part of the
-    /// password, and may have created our user with it.
+    /// The password with its leading byte-order mark, if it had one. Earlier releases treated the
+    /// mark as part of the password, and may have created etcd-syncer's user with it.
     pub(super) with_bom: Option<Secret>,
 }
 
-/// The default name of our user.
+/// The default name of etcd-syncer's user.
 const USER: &str = "etcd-syncer";
 
-/// Our user, and how it gets in. `certified`: the common name of the certificate that we show.
+/// Determines the user's name and login method. `certified` is the common name of the client
+/// certificate, which etcd uses as the user name for a request without a token.
 pub(super) fn user(
     given: Option<String>,
     has_password: bool,
@@ -66,7 +68,7 @@ pub(super) fn user(
     }
 }
 
-/// The password in a file, or else in a variable of the environment.
+/// Reads the password from `file` if that is set, and otherwise from the environment.
 pub(super) fn password(
     file: Option<PathBuf>,
     place: PasswordSource,
@@ -90,10 +92,10 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
     checked(&text, text.starts_with(BOM), variable).map(Some)
 }
 
-/// The first line of a file, which is all of it.
+/// Reads a file that contains the password as its only line.
 fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
     let read = std::fs::read(path);
-    // A path that names no file may be the password itself.
+    // Do not print a path that does not exist: it may be the password itself.
     if !path.exists()
         && let Err(error) = &read
     {

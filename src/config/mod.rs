@@ -1,8 +1,10 @@
-//! The configuration of a process: from flags, the environment and a file, in order of precedence.
+//! Builds the validated configuration from flags, the environment and a file, in that order of
+//! precedence. The command line calls this module. The submodules contain the groups of options,
+//! the parsers for single values, and the file format.
 //!
-//! Each group of options is defined once, for every subcommand that has it. The options themselves
-//! (`..Args`) hold values that are good by themselves; checked they make sense together, and files
-//! are read. Nothing after that checks again.
+//! Each group of options is defined once, for all subcommands that have it. The `..Args` types
+//! contain values that are individually valid. Their `check` methods validate the combination and
+//! read the referenced files, so later code does not validate again.
 
 mod clients;
 mod effective;
@@ -193,12 +195,12 @@ struct ProcessArgs {
     capture: Option<PathBuf>,
 }
 
-/// Where status and metrics are served if nothing else is said.
+/// The default address for status and metrics.
 pub const STATUS_ADDRESS: &str = "127.0.0.1:2391";
 
 const LOG_FORMAT: &[(&str, LogFormat)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
 
-/// The last two are zk2etcd's.
+/// `panic` and `fatal` are accepted for compatibility with zk2etcd.
 const LOG_LEVEL: &[(&str, Level)] = &[
     ("debug", Level::DEBUG),
     ("info", Level::INFO),
@@ -216,7 +218,7 @@ const AFTER_PROMOTION: &[(&str, AfterPromotion)] = &[
     ("stay", AfterPromotion::Stay),
 ];
 
-/// The least memory that can follow a leader: a few of its largest messages.
+/// The minimum receive buffer that can follow a leader: a few of its largest messages.
 const RECEIVE_BYTES_MIN: usize = 16 << 20;
 
 /// The configuration of `run`.
@@ -224,7 +226,7 @@ const RECEIVE_BYTES_MIN: usize = 16 << 20;
 pub struct Config {
     pub source: SourceConfig,
     pub standby: Client,
-    /// The primary at its client URLs, if those are known.
+    /// The primary's client API, if `--primary-endpoints` is set.
     pub primary: Option<Client>,
     /// How the standby is written.
     pub replica: replica::ReplicaOptions,
@@ -244,14 +246,14 @@ pub struct Config {
     pub capture: Option<PathBuf>,
 }
 
-/// What becomes of the standby when the primary has another history.
+/// What to do with the standby when the primary has a different history, as after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnNewHistory {
     Halt,
     Copy,
 }
 
-/// Whether `run` exits when a promotion has left it nothing to do.
+/// Whether `run` exits once a promotion has left it nothing to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterPromotion {
     Exit,
@@ -259,8 +261,8 @@ pub enum AfterPromotion {
 }
 
 impl Config {
-    /// Names this replica in checkpoints and on the status page: its peer URL, or else its host
-    /// with the status port.
+    /// The URL that identifies this instance in checkpoints and on the status page: its peer URL,
+    /// or else its host name with the status port.
     #[must_use]
     pub fn url(&self) -> String {
         if let Some(peers) = self.source.peers() {
@@ -272,7 +274,7 @@ impl Config {
         format!("{scheme}://{host}:{}", self.listen_status.port())
     }
 
-    /// The options for the commands that messages suggest.
+    /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
         Connections {
@@ -283,19 +285,20 @@ impl Config {
         }
     }
 
-    /// A way to the standby, which begins with this endpoint; nothing is connected yet.
+    /// Creates a client for the standby that tries the endpoint `first` first. Does not connect
+    /// yet.
     #[must_use]
     pub fn standby_client(&self, first: Option<&String>) -> Etcd {
         let mut standby = self.standby.clone();
         let endpoints = &mut standby.endpoints;
         let first = first.and_then(|first| endpoints.iter().position(|one| one == first));
         endpoints.rotate_left(first.unwrap_or_default());
-        // Its writer knows how long to wait.
+        // No retries in the client: the stream's writer has its own retry policy.
         let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
         Etcd::new(cluster).with_peer_port(standby.peer_port)
     }
 
-    /// The TLS configuration of each link that has one.
+    /// The TLS configuration of each connection that uses TLS.
     #[must_use]
     pub fn protected(&self) -> Vec<Tls> {
         let clients = [Some(&self.standby), self.primary.as_ref()];
@@ -307,17 +310,17 @@ impl Config {
     }
 }
 
-/// How the log is written.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
 }
 
 impl RunArgs {
-    /// Checks everything.
+    /// Validates all options, and reads the files that they specify.
     pub fn check(self) -> Result<Config, ConfigError> {
         let min_version = self.standby.min_version();
         let standby = self.standby.check()?;

@@ -1,4 +1,5 @@
-//! Options of the link to the primary's members. The names of those for TLS are etcd's own.
+//! The options of the raft source: the peer URLs and TLS settings for connections to and from the
+//! primary's members. The TLS options have the same names as etcd's.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -91,15 +92,15 @@ pub struct PeerArgs {
     peer_insecure_skip_tls_verify: bool,
 }
 
-/// The primary's members, and how they and we reach each other.
+/// The validated settings of the raft source.
 #[derive(Clone, Debug)]
 pub struct Peers {
-    /// At least one.
+    /// The peer URLs of the primary's members; never empty.
     pub urls: Vec<String>,
     pub listen: SocketAddr,
-    /// Whether we serve members with TLS.
+    /// Whether the peer port is served with TLS.
     pub listens_with_tls: bool,
-    /// The peer URL by which we are found in the primary's membership, in canonical form.
+    /// The peer URL that identifies the learner in the primary's member list, in canonical form.
     pub advertise: String,
     /// None if no URL begins with `https://`.
     pub tls: Option<Tls>,

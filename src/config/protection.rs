@@ -1,11 +1,12 @@
-//! Checks the options for TLS of one link.
+//! Validates and loads the TLS options of one kind of connection. Every group of options with TLS
+//! settings uses this.
 
 use std::path::PathBuf;
 
 use super::ConfigError;
 use crate::tls::{Link, MinVersion, Pair, Tls, TlsSettings};
 
-/// The TLS options common to all links.
+/// The TLS options common to all connections.
 pub(super) struct Protection {
     pub(super) link: Link,
     pub(super) cert: Option<PathBuf>,
@@ -16,8 +17,9 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// None if there is no URL that begins with `https://`; then there must be no options either,
-    /// as an operator relies on them. `more`: the options specific to this link.
+    /// Loads the TLS configuration. `url` is an `https://` URL of the connection. Without one, TLS
+    /// options are an error, because the operator would wrongly rely on them; only the status
+    /// address needs no such URL. `more` adds the settings specific to this connection.
     pub(super) fn load(
         self,
         url: Option<&String>,
@@ -62,7 +64,7 @@ impl Protection {
         Ok(Some(Tls::load(more(settings))?))
     }
 
-    /// The first option that was given.
+    /// The name of the first TLS option that is set.
     pub(super) fn given(&self) -> Option<&'static str> {
         let options = self.link.options();
         [

@@ -1,5 +1,5 @@
-//! Options of earlier releases and of zk2etcd that have no effect. Command lines, variables and
-//! files with them still work: the subcommands accept them, and the log names each once.
+//! Options of earlier releases and of zk2etcd that no longer have an effect. The subcommands still
+//! accept them as flags, variables and file keys, and log one warning for each.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -9,13 +9,13 @@ use super::values::variable;
 #[derive(Debug)]
 pub struct Retired {
     pub name: &'static str,
-    /// The subcommands that had it.
+    /// The subcommands that had the option.
     subcommands: &'static [&'static str],
-    /// Why it is not needed any more.
+    /// The reason why the option is no longer needed.
     pub reason: &'static str,
 }
 
-/// An option that is removed from the program moves here, and stays.
+/// Every option that is removed from etcd-syncer is added here permanently.
 const ALL: &[Retired] = &[
     Retired {
         name: "standby-lease-ttl",
@@ -37,7 +37,7 @@ const ALL: &[Retired] = &[
 const NO_REDIS: &str = "etcd holds the record of the stream's keys";
 const READ_AGAIN: &str = "each difference is read again before it counts";
 const NO_LOG: &str = "a comparison prints a report";
-/// These take no value.
+/// The retired options that need no value.
 const SWITCHES: [&str; 2] = ["leader-elect", "enable-event-log"];
 
 const HEADING: &str = "Retired";
@@ -60,7 +60,7 @@ impl Retired {
         }
     }
 
-    /// Adds all of them to the subcommands that had them.
+    /// Adds each retired option to the subcommands that had it.
     #[must_use]
     pub fn added_to(command: Command) -> Command {
         command.mut_subcommands(|subcommand| {
@@ -72,7 +72,7 @@ impl Retired {
         })
     }
 
-    /// Those that the command line, the environment or the file still sets.
+    /// The retired options that the command line, the environment or the file sets.
     pub fn given(matches: &ArgMatches) -> impl Iterator<Item = &'static Self> {
         let given = matches.subcommand();
         ALL.iter().filter(move |retired| {
@@ -89,7 +89,7 @@ impl Retired {
             .value_name("VALUE")
             .help(format!("Has no effect any more: {}", self.reason))
             .help_heading(HEADING);
-        // Variables and files are shared with `run`, where the option may be in use.
+        // Variables and files are shared with `run`, where an option of this name may be in use.
         let option = match self.subcommands.contains(&"run") {
             true => option.env(variable(self.name)),
             false => option.hide(true),

@@ -1,4 +1,5 @@
-//! The kinds of source that a stream can follow.
+//! The `--source` option, the options of the watch source, and `SourceConfig`, which tells the
+//! daemon which source to follow.
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ impl SourceConfig {
         }
     }
 
-    /// Protects the source's own link.
+    /// The TLS configuration of the raft or ZooKeeper connections.
     pub(super) fn tls(&self) -> Option<&Tls> {
         if let Self::ZooKeeper(settings) = self {
             return settings.ensemble.tls.as_ref();

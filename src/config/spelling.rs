@@ -1,8 +1,8 @@
-//! Finds misspelt names of options and variables.
+//! Detects misspelt names of options and environment variables, and suggests the intended name.
 //!
-//! Not every variable that begins with `ETCD_SYNCER_` is meant as an option: Kubernetes sets some
-//! for each Service of that name, and scripts have their own. So one is refused only if it is close
-//! to the name of an option, and would have had an effect under that name.
+//! Not every variable that starts with `ETCD_SYNCER_` is meant as an option: Kubernetes sets some
+//! for each Service of that name, and scripts have their own. A variable is therefore rejected only
+//! if it is close to an option's name and would have had an effect under that name.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -11,7 +11,7 @@ use super::ConfigError;
 use super::login::PASSWORDS;
 use super::values::VARIABLE_PREFIX;
 
-/// The known name that is a typing error away from this one.
+/// The known name that is closest to `name`, if the difference could be a typo.
 pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let plain = |name: &str| {
         let name = name.trim_start_matches(VARIABLE_PREFIX);
@@ -44,7 +44,8 @@ fn known_variables(program: &Command) -> impl Iterator<Item = &str> {
     options.filter_map(variable).chain(passwords)
 }
 
-/// `NAME_SERVICE_HOST`, `NAME_PORT`, `NAME_PORT_2390_TCP` and the like.
+/// True for the variables that Kubernetes sets for a Service: `NAME_SERVICE_HOST`, `NAME_PORT`,
+/// `NAME_PORT_2390_TCP` and the like.
 fn is_service_link(name: &str) -> bool {
     name.split('_')
         .any(|word| ["SERVICE", "PORT"].contains(&word))
@@ -54,7 +55,7 @@ pub(super) fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
-/// The variables of this process that begin as ours, and that no subcommand reads.
+/// The environment variables with etcd-syncer's prefix that no subcommand reads.
 #[must_use]
 pub fn unknown_variables(program: &Command) -> Vec<String> {
     let mut names: Vec<String> = std::env::vars_os()
@@ -66,7 +67,7 @@ pub fn unknown_variables(program: &Command) -> Vec<String> {
     names
 }
 
-/// Refuses a misspelt variable of the subcommand that was chosen.
+/// Rejects a misspelt environment variable that belongs to the chosen subcommand.
 pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), ConfigError> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Ok(());
@@ -74,7 +75,7 @@ pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Co
     let has_effect = |name: &&str| {
         let commands = program.find_subcommand(verb).into_iter().chain([program]);
         let mut options = commands.flat_map(Command::get_arguments);
-        // A password has no option of its own, and its file overrides it.
+        // A password variable has no option of its own, and the password file overrides it.
         let names = [(*name).to_owned(), format!("{name}_FILE")];
         let option = options.find(|option| names.iter().any(|name| variable(option) == Some(name)));
         let source = option.map(|option| matches.value_source(option.get_id().as_str()));

@@ -1,4 +1,5 @@
-//! Options for ordered writes through the standby's peer port. Those for TLS mirror the primary's.
+//! The options for ordered writes through the standby's peer port. The TLS options mirror those for
+//! the primary's peer URLs.
 
 use std::path::PathBuf;
 
@@ -51,7 +52,7 @@ pub(super) struct StandbyPeerArgs {
 }
 
 impl StandbyPeerArgs {
-    /// The same options for a suggested command.
+    /// These options as arguments for a suggested command.
     pub(super) fn options(&self) -> Vec<String> {
         let urls = self.standby_peer_urls.concat().join(",");
         let urls = (!urls.is_empty()).then(|| format!("--standby-peer-urls={urls}"));
@@ -70,7 +71,7 @@ impl StandbyPeerArgs {
         urls.into_iter().chain(files).chain(skips).collect()
     }
 
-    /// None without a URL.
+    /// Validates the options. Returns `None` if no peer URL is set.
     pub(super) fn check(self, min_version: MinVersion) -> Result<Option<PeerPort>, ConfigError> {
         let urls = self.standby_peer_urls.concat();
         let protection = Protection {

@@ -1,4 +1,5 @@
-//! Options of a replication: which keys, and how they are written.
+//! The options of a stream, shared by `run` and `replay`: its name, which keys it replicates, and
+//! how they are written.
 
 use std::sync::Arc;
 
@@ -154,7 +155,7 @@ const COMPACTION: &[(&str, CompactionPolicy)] = &[
 const REVISIONS: &[(&str, Revisions)] = &[("same", Revisions::Same), ("any", Revisions::Any)];
 
 impl StreamArgs {
-    /// How `standby` is written.
+    /// Validates the options, and builds the settings for writing to `standby`.
     pub fn check(self, standby: &Client) -> Result<replica::ReplicaOptions, ConfigError> {
         let (include, exclude) = (&self.include_prefix, &self.exclude_prefix);
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)

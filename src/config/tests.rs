@@ -1,4 +1,4 @@
-//! Options: defaults, values, and refusals.
+//! Tests of the configuration: defaults, precedence, parsing and error messages.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn command() -> Command {
     lenient(RunArgs::augment_args(Command::new("run")))
 }
 
-/// The required options plus `more`; the last occurrence of an option counts.
+/// Parses the required options plus `more`. The last occurrence of an option wins.
 fn with(more: &[&str]) -> Result<Config, String> {
     let command = command().args_override_self(true);
     parse(command, &[&NEEDED, more].concat())
@@ -48,7 +48,7 @@ fn login(client: &Client) -> Option<(String, bytes::Bytes)> {
 }
 
 #[test]
-fn what_is_left_out_has_a_default() {
+fn omitted_options_have_defaults() {
     let config = with(&[]).unwrap();
     assert_eq!(config.replica.stream, "default");
     assert_eq!(config.data_dir, Path::new("default.etcd-syncer"));
@@ -69,7 +69,7 @@ fn what_is_left_out_has_a_default() {
 }
 
 #[test]
-fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
+fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/etcd-syncer.yaml");
     let shipped = File::read(&shipped, &command()).unwrap();
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
@@ -86,7 +86,7 @@ fn the_file_that_is_shipped_is_a_good_one_and_names_every_default() {
 }
 
 #[test]
-fn the_files_of_the_kubernetes_overlays_are_good_ones() {
+fn kubernetes_overlay_files_are_valid() {
     let overlays = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/kubernetes/overlays");
     let parsed = |overlay: &str, url: &str| {
         let file = overlays.join(overlay).join("etcd-syncer.yaml");
@@ -96,13 +96,13 @@ fn the_files_of_the_kubernetes_overlays_are_good_ones() {
     };
     let plain = parsed("plain", "http://a:2390").unwrap();
     assert_eq!(plain.standby.endpoints.len(), 3);
-    // Certificates are all that is missing.
+    // The only error is that the certificate files do not exist here.
     let error = parsed("kubeadm", "https://a:2390").unwrap_err();
     assert!(error.contains("/etc/kubernetes/pki/etcd/"), "{error}");
 }
 
 #[test]
-fn lists_in_the_file_are_texts_with_commas_or_lists() {
+fn file_accepts_comma_separated_strings_and_yaml_lists() {
     let urls = |text: &str| {
         file(text, &NEEDED[1..]).map(|config| config.source.peers().unwrap().urls.clone())
     };
@@ -115,7 +115,7 @@ fn lists_in_the_file_are_texts_with_commas_or_lists() {
 }
 
 #[test]
-fn a_key_that_is_no_option_is_refused_with_its_name() {
+fn unknown_key_in_the_file_is_rejected_with_its_name() {
     for (key, expected) in [
         (
             "standby-endpoint",
@@ -135,7 +135,7 @@ fn a_key_that_is_no_option_is_refused_with_its_name() {
 }
 
 #[test]
-fn a_flag_weighs_more_than_the_file_and_a_text_stays_as_it_is_written() {
+fn flag_overrides_the_file_and_strings_are_kept_verbatim() {
     let text = "stream: 007\nbatch-ops-max: 7\n";
     let config = file(text, &NEEDED).unwrap();
     assert_eq!(config.replica.stream, "007");
@@ -147,7 +147,7 @@ fn a_flag_weighs_more_than_the_file_and_a_text_stays_as_it_is_written() {
 }
 
 #[test]
-fn wrong_values_name_the_option_and_what_would_be_right() {
+fn errors_explain_invalid_values_and_missing_options() {
     for (option, expected) in [
         ("--primary-peer-urls=10.0.0.1:2380", "such as https://"),
         ("--listen-peer-url=http://name:1", "IP address"),
@@ -177,7 +177,7 @@ fn wrong_values_name_the_option_and_what_would_be_right() {
 }
 
 #[test]
-fn options_that_would_protect_nothing_are_refused() {
+fn unused_or_incomplete_tls_options_are_rejected() {
     for option in [
         "--peer-cert-file",
         "--peer-trusted-ca-file",
@@ -198,7 +198,7 @@ fn options_that_would_protect_nothing_are_refused() {
 }
 
 #[test]
-fn a_scope_is_made_of_flags_or_of_the_file() {
+fn scope_is_built_from_flags_or_the_file() {
     let text = "include-prefix: [a/, 'b,c/', \"d\\\\x2c\"]\nexclude-prefix: a/x/,a/y/\n\
                 rewrite-prefix: a/=e/\n";
     let config = file(text, &NEEDED).unwrap();
@@ -216,7 +216,7 @@ fn a_scope_is_made_of_flags_or_of_the_file() {
 }
 
 #[test]
-fn a_scope_that_cannot_be_meant_names_the_option() {
+fn invalid_scope_error_mentions_the_option() {
     for (options, expected) in [
         (
             &["--include-prefix= a/"][..],
@@ -280,7 +280,7 @@ fn a_password_comes_from_a_file_and_is_not_shown() {
 }
 
 #[test]
-fn a_password_that_etcd_would_not_take_is_refused_and_not_shown() {
+fn invalid_password_is_rejected_and_not_shown() {
     let long = [b'x'; 73];
     for (bytes, expected) in [
         (&b""[..], "empty"),
@@ -301,7 +301,7 @@ fn a_password_that_etcd_would_not_take_is_refused_and_not_shown() {
 }
 
 #[test]
-fn without_a_password_the_certificate_names_the_user() {
+fn user_is_the_certificate_common_name_without_a_password() {
     let user = |given: Option<&str>, has_password, certified: Option<&str>| {
         let (given, certified) = (given.map(str::to_owned), certified.map(str::to_owned));
         login::user(given, has_password, certified).map_err(|error| error.to_string())
@@ -320,7 +320,7 @@ fn without_a_password_the_certificate_names_the_user() {
 }
 
 #[test]
-fn an_address_of_nobody_is_not_advertised() {
+fn unspecified_address_is_rejected_as_advertised_url() {
     for host in ["0.0.0.0", "[::]"] {
         let refused = with(&[&format!("--advertise-peer-url=http://{host}:2390")]).unwrap_err();
         assert!(refused.contains("nobody can connect to"), "{refused}");
@@ -328,7 +328,7 @@ fn an_address_of_nobody_is_not_advertised() {
 }
 
 #[test]
-fn the_file_sets_no_other_option_of_the_same_name() {
+fn file_does_not_set_an_unrelated_option_with_the_same_name() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "data-dir: /ours\nstream: x\n").unwrap();
     let file = File::read(file.path(), &command()).unwrap();
@@ -340,7 +340,7 @@ fn the_file_sets_no_other_option_of_the_same_name() {
 }
 
 #[test]
-fn a_file_without_an_end_is_refused() {
+fn endless_configuration_file_is_rejected() {
     let error = File::read("/dev/zero".as_ref(), &Command::new("run")).unwrap_err();
     let said = crate::exit::with_causes(&error);
     assert!(said.contains("larger than 1 MiB"), "{said}");

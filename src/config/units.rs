@@ -1,5 +1,5 @@
-//! Reads numbers, sizes and durations. No error repeats the text, which may be a misplaced
-//! password. Pure.
+//! The value parsers for options that are numbers, sizes or durations. No error quotes the input,
+//! which may be a misplaced password. Pure.
 
 use std::fmt::Display;
 use std::num::{IntErrorKind, ParseIntError};
@@ -10,7 +10,7 @@ use crate::etcd::plural::counted;
 const TOO_LARGE: &str = "it is too large";
 const DAY: Duration = Duration::from_hours(24);
 
-/// A whole number.
+/// A parser for an integer of at least `least`.
 pub(super) fn at_least<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clone
 where
     N: TryFrom<u64> + PartialOrd + Display + Copy,
@@ -22,14 +22,15 @@ where
     }
 }
 
-/// Bytes, with or without a unit: `1MiB` and `1Mi` are 1,048,576, `1MB` and `1M` are 1,000,000.
+/// A parser for a size in bytes, with or without a unit: `1MiB` and `1Mi` are 1,048,576, `1MB` and
+/// `1M` are 1,000,000.
 pub fn size<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clone
 where
     N: TryFrom<u64> + PartialOrd + Display + Copy,
 {
     move |text| {
         let text = text.trim();
-        // Without a unit, the dot in 65.536 separates thousands.
+        // Without a unit, the dot in 65.536 is probably a thousands separator, so reject it.
         let has_unit = text.contains(|c| "kmgtKMGT".contains(c));
         let with_unit = || parse_size::parse_size(text).ok().filter(|_| has_unit);
         let in_bytes = number(text).or_else(|_| number(text.trim_end_matches(['B', 'b'])));
@@ -49,7 +50,8 @@ fn bounded<N: TryFrom<u64> + PartialOrd + Display>(value: u64, least: N) -> Resu
     Ok(value)
 }
 
-/// A number as YAML has them, wherever it stands: 4096, 4_096, 0x1000, 0o10000 or 0b1000000000000.
+/// Parses an integer in YAML's notations, also in flags and variables: 4096, 4_096, 0x1000, 0o10000
+/// or 0b1000000000000.
 fn number(text: &str) -> Result<u64, ParseIntError> {
     let text = text.trim().to_ascii_lowercase().replace('_', "");
     let mut bases = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter();
@@ -71,7 +73,7 @@ fn duration(text: &str, days_max: u32) -> Result<Duration, String> {
     Ok(parsed)
 }
 
-/// A duration from zero to a year.
+/// Parses a duration from zero to one year.
 pub fn period(text: &str) -> Result<Duration, String> {
     duration(text, 366)
 }
@@ -83,7 +85,7 @@ pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A lease of etcd counts seconds, and no cluster grants one of a single second.
+/// etcd's lease TTLs are whole seconds, and with default settings the minimum is two seconds.
 pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
     match duration(text, 1)?.as_secs() {
         0 | 1 => Err("it must be at least 2s".to_owned()),

@@ -1,5 +1,6 @@
-//! Reads the URLs in options. A password may stand in one by mistake, or a part of it, as lists are
-//! split at commas: so errors repeat only the parts that cannot be a password.
+//! The value parsers for options that are URLs or addresses. A URL may contain a password by
+//! mistake, or a part of one after a list is split at commas, so errors quote only text that cannot
+//! be a password.
 
 use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -12,22 +13,23 @@ use super::values::Listen;
 use crate::etcd::url::canonical;
 use crate::tls::{Target, UrlError};
 
-/// Parses an option with this function and reports errors itself: clap would repeat the value.
+/// A clap value parser that formats its own errors, because clap's would quote the value.
 #[derive(Clone, Copy, Debug)]
 pub struct Url<T>(fn(&str) -> Result<T, String>);
 
-/// The URLs between two commas: none, one, or several separated by blanks or lines.
+/// The URLs in one comma-separated item: none, one, or several separated by whitespace or
+/// semicolons.
 pub type Urls = Vec<String>;
 
-/// Peer URLs of the primary's members.
+/// Peer URLs of a cluster's members.
 pub(super) const PEER: Url<Urls> = Url(|text| listed(text, |url| with_port(url, PEER_PORT)));
-/// One under which others reach us.
+/// The peer URL at which the members reach this instance.
 pub const ADVERTISED: Url<String> = Url(advertised_url);
-/// Those of other replicas.
+/// The advertised peer URLs of the other instances.
 pub const REPLICAS: Url<Urls> = Url(|text| listed(text, advertised_url));
-/// One to listen on.
+/// The peer URL to listen on.
 pub(super) const LISTEN: Url<Listen> = Url(listen_url);
-/// Client URLs; as for etcdctl, HOST:PORT will do.
+/// Client URLs. As in etcdctl, HOST:PORT without a scheme is accepted.
 pub(super) const CLIENT: Url<Urls> = Url(|text| listed(text, client_url));
 /// IP:PORT to listen on.
 pub(super) const ADDRESS: Url<SocketAddr> = Url(socket_address);
@@ -54,7 +56,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Url<T> {
     }
 }
 
-/// The text, if it is no more than a scheme, a host and a port.
+/// Returns the text if it contains only a scheme, a host and a port, and so is safe to print.
 fn plain(text: &str) -> Option<&str> {
     let (scheme, rest) = text.trim().split_once("://")?;
     let (host, port) = rest.rsplit_once(':').unwrap_or((rest, ""));
@@ -73,7 +75,7 @@ const PEER_PORT: u16 = 2380;
 const OUR_PEER_PORT: u16 = 2390;
 
 fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, String> {
-    // Before the split: a password may have a blank.
+    // Check this before splitting, because a password may contain a space.
     if text.contains('@') {
         return Err(UrlError::Login.to_string());
     }
@@ -81,8 +83,8 @@ fn listed(text: &str, read: fn(&str) -> Result<String, String>) -> Result<Urls, 
     urls.filter(|url| !url.is_empty()).map(read).collect()
 }
 
-/// The canonical form of a URL, which must name its port. Only `https://HOST` may leave it out:
-/// load balancers serve etcd at 443, and earlier releases reached it so.
+/// Returns the canonical form of a URL, which must specify its port. Only `https://HOST` may omit
+/// it: load balancers serve etcd on port 443, and earlier releases accepted that form.
 fn with_port(url: &str, usual: u16) -> Result<String, String> {
     let url = canonical(&bracketed(url.trim().trim_end_matches('/'), usual)?);
     let target = Target::parse(&url).map_err(|why| why.to_string())?;
@@ -97,14 +99,14 @@ fn with_port(url: &str, usual: u16) -> Result<String, String> {
     Ok(url)
 }
 
-/// Puts an IPv6 address in brackets. A Kubernetes manifest cannot: it has one template for both
-/// families, `https://$(NODE_ADDRESS):2390`.
+/// Adds brackets around an IPv6 address. A Kubernetes manifest cannot add them, because it has one
+/// template for both address families: `https://$(NODE_ADDRESS):2390`.
 fn bracketed(url: &str, usual: u16) -> Result<String, String> {
     let Some((scheme, authority)) = url.split_once("://") else {
         return Ok(url.to_owned());
     };
     let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
-    // A small number is more likely the end of the address.
+    // A small number is more likely the last group of the address than a port.
     let is_port = |text: &str| text.parse::<u16>().is_ok_and(|port| port >= 1024);
     match authority.rsplit_once(':') {
         Some((host, port)) if is_ipv6(host) && is_port(port) => {
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_cannot_hold_a_password_is_repeated() {
+    fn errors_quote_only_urls_that_cannot_contain_a_password() {
         for (text, is_shown) in [
             ("ftp://h", true),
             ("http://h:99999", true),

@@ -1,4 +1,5 @@
-//! Reads the text of single options.
+//! General helpers for option values: required options, empty values, choices, stream names,
+//! booleans and paths.
 
 use std::any::TypeId;
 use std::convert::Infallible;
@@ -11,11 +12,11 @@ use clap::{Arg, Command};
 use super::{ConfigError, Urls};
 use crate::tls::MinVersion;
 
-/// The heading of options that have no default. They may stand in a file, so the parser does not
-/// know it.
+/// The help heading for options without a default. They may be set in the file, so they are not
+/// marked as required for clap.
 pub(super) const REQUIRED: &str = "Required";
 
-/// Where to serve members.
+/// The parsed `--listen-peer-url`.
 #[derive(Clone, Debug)]
 pub(super) struct Listen {
     pub(super) url: String,
@@ -27,7 +28,7 @@ pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, C
     given.ok_or_else(|| ConfigError::Missing(option, variable(option)))
 }
 
-/// None for nothing between two commas, or after the last one.
+/// Parses one item of a comma-separated list. An empty item yields `None`.
 pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
     let text = text.trim();
     Ok((!text.is_empty()).then(|| text.to_owned()))
@@ -43,20 +44,20 @@ pub(super) fn required_list(
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
 
-/// The name of an option in the environment.
+/// The name of an option's environment variable.
 pub(super) fn variable(option: &str) -> String {
     let name = option.replace('-', "_").to_uppercase();
     format!("{VARIABLE_PREFIX}{name}")
 }
 
-/// An option that is set to nothing is as good as not given. Only of prefixes it is not: an empty
-/// one may come from an unset variable, and is refused later.
+/// True if the value is empty, so that the option counts as not set. Prefix options are the
+/// exception: an empty prefix may come from an unset variable, and is rejected later.
 #[must_use]
 pub fn is_left_out(option: &Arg, value: &str) -> bool {
     value.trim().is_empty() && !option.get_id().as_str().ends_with("prefix")
 }
 
-/// A stream's name is part of a key, and of the name of a folder.
+/// Restricts a stream's name, because it becomes part of a key and of a directory name.
 pub(super) fn stream(name: &str) -> Result<String, &'static str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ['-', '_', '.'].contains(&c);
     if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(is_plain) {
@@ -65,7 +66,7 @@ pub(super) fn stream(name: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-/// One of several words.
+/// A parser that maps one of several words to its value.
 pub(super) fn choice<T: Copy + Send + Sync + 'static>(
     words: &'static [(&'static str, T)],
 ) -> impl TypedValueParser<Value = T> {
@@ -82,8 +83,8 @@ pub(super) fn min_version() -> impl TypedValueParser<Value = MinVersion> {
     choice(&[("TLS1.2", MinVersion::Tls12), ("TLS1.3", MinVersion::Tls13)])
 }
 
-/// Lets all options of a command accept the forms that people type: `~/` in a path, `yes` or `True`
-/// for a switch, a choice in capitals.
+/// Makes all options of a command accept common variations: `~/` in a path, `yes` or `True` for a
+/// boolean, and a choice in upper case.
 #[must_use]
 pub fn lenient(command: Command) -> Command {
     let command = command.mut_args(|option| {
@@ -109,7 +110,7 @@ fn switch(text: &str) -> Result<bool, &'static str> {
     }
 }
 
-/// A shell expands `~` neither in a file nor after `--option=`.
+/// A shell expands `~` neither in a configuration file nor after `--option=`.
 fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
     let Ok(rest) = path.strip_prefix("~") else {
         return Ok(path);

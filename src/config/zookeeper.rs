@@ -1,4 +1,5 @@
-//! Options of a ZooKeeper source. Names and defaults are those of zk2etcd, where it has them.
+//! The options of the ZooKeeper source, for `run` and `check`. Names and defaults match zk2etcd's
+//! where it has the same option.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use crate::zookeeper::client::Ensemble;
 use crate::zookeeper::{ZooKeeperSettings, path};
 
 const PORT: u16 = 2181;
-/// For `check`, which has no --receive-bytes-max.
+/// The frame size limit for `check`, which has no `--receive-bytes-max`.
 const FRAME_BYTES_MAX: usize = 1 << 30;
-/// ZooKeeper's own nodes.
+/// The root of ZooKeeper's internal nodes.
 const INTERNAL: &[u8] = b"/zookeeper";
 
 /// How to reach the ensemble, and which nodes are meant.
@@ -106,7 +107,8 @@ pub(super) struct ZooKeeperArgs {
 }
 
 impl ZooKeeperArgs {
-    /// Replaces the scope. `for_etcd`: the options of an etcd primary, and whether each is given.
+    /// Validates the options, and replaces `scope` with the ZooKeeper scope. `for_etcd` lists the
+    /// options that apply only to an etcd primary, and whether each is set.
     pub(super) fn check(
         self,
         for_etcd: &[(&'static str, bool)],
@@ -240,7 +242,7 @@ fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigErr
     listed(texts).map(parse).collect()
 }
 
-/// Reads ZooKeeper's connect string: the servers, and the chroot.
+/// Parses a ZooKeeper connect string into the servers and the chroot.
 fn servers(texts: &[String], is_tls: bool) -> Result<(Vec<Target>, Bytes), ConfigError> {
     const FORM: &str = "write HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
     let wrong = |text: &str, why| wrong("zookeeper-servers", text, why);

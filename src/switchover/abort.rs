@@ -1,4 +1,5 @@
-//! `--abort`: takes a switch-over or a promotion back, until clients can use the standby. IO.
+//! Implements `promote --abort` and `switch --abort`: restores the standby's checkpoint and
+//! unfreezes the primary. This is possible only until the standby is open for clients.
 
 use super::clusters::{Clusters, disarm};
 use super::steps::{Done, Steps};
@@ -11,13 +12,13 @@ use crate::replica::Promoting;
 use crate::replica::standby::{Etcd, Guard};
 use crate::text::{ToMessage as _, message};
 
-/// Takes a switch-over or a promotion back, as long as the standby is not open for clients.
+/// Aborts a switchover or a failover, unless the standby is already open for clients.
 ///
 /// # Errors
-/// [`Fatal`]; the same command goes on.
+/// [`Fatal`]; running the same command again resumes the abort.
 pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
-    // Whatever fails in the standby, the operator needs a way to unfreeze the primary.
+    // After any failure in the standby, the operator still needs a way to unfreeze the primary.
     let in_standby = |error: Fatal| without_standby(clusters, &error);
     loop {
         let undone = Box::pin(undo_in_standby(clusters, &mut steps)).await;
@@ -43,8 +44,8 @@ pub async fn call_off(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Resul
     }
 }
 
-/// Puts the checkpoint back. Returns the standby's id and whether the primary was frozen for it;
-/// none if the standby is open.
+/// Restores the checkpoint from before the promotion. Returns the standby's cluster id and whether
+/// the primary was frozen for this standby, or `None` if the standby is already open.
 async fn undo_in_standby(
     clusters: &Clusters,
     steps: &mut Steps<'_>,
@@ -63,7 +64,8 @@ async fn undo_in_standby(
     Ok(Some((cluster, was_frozen)))
 }
 
-/// False if another command has fenced the standby since it was looked at.
+/// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
+/// caller read its record.
 async fn thaw_unless_fenced(
     clusters: &Clusters,
     cluster: ClusterId,
@@ -103,7 +105,8 @@ async fn abandon(
     Ok(())
 }
 
-/// Clears the alarms of switch-overs to this standby, also those of which only one is left.
+/// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
+/// two alarms remains.
 async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) -> Result<(), Fatal> {
     let primary = clusters.connect().await?;
     let members = primary.half_frozen_by().await?.into_iter();
@@ -121,10 +124,11 @@ async fn thaw(clusters: &Clusters, standby: ClusterId, steps: &mut Steps<'_>) ->
     Ok(())
 }
 
-/// Only the standby knows whether it is open for clients, and it does not say so.
+/// Extends an error from the standby with instructions for unfreezing the primary manually. Only
+/// the standby records whether it is open for clients, so etcd-syncer cannot decide this safely.
 fn without_standby(clusters: &Clusters, error: &Fatal) -> Fatal {
     let message = match &clusters.primary {
-        // Another command is at work on this promotion, and may open the standby.
+        // Another command is running this promotion and may open the standby.
         Some(_) if error.exit == Exit::Fenced => error.to_message(),
         Some(_) => message![
             error,

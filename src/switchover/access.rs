@@ -1,4 +1,5 @@
-//! Finds the ways in which a promotion would give a client more access than the primary did. IO.
+//! Detects a user that would have more permissions in the promoted standby than on the primary.
+//! `promote` and `switch` warn about it before and after the promotion.
 
 use itertools::Itertools as _;
 
@@ -11,12 +12,13 @@ use crate::replica::standby::Auth as _;
 use crate::replica::{Wanted, known};
 use crate::text::Escape as _;
 
-/// A user of the primary that etcd-syncer logs in as, by a certificate that an application uses
-/// too. The standby's user of that name has role root, and a promotion cannot replace it.
+/// A user of the primary whose name is also the common name of etcd-syncer's certificate. In the
+/// standby that user has role root, and a promotion cannot replace it, so an application with the
+/// same certificate gains root access.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct ElevatedUser {
     pub name: String,
-    /// Its roles on the primary.
+    /// The user's roles on the primary.
     pub roles: Vec<String>,
 }
 
@@ -42,7 +44,7 @@ impl ElevatedUser {
     }
 }
 
-/// The same before a promotion, from the ledger of the running stream.
+/// Finds the elevated user before a promotion, using the ledger of the running stream.
 pub async fn elevated_user(
     clusters: &Clusters,
     assessment: &Assessment,

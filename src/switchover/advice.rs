@@ -1,22 +1,26 @@
-//! How a promotion affects each kind of client. Pure.
+//! Describes how a promotion affects each kind of client, for the forecast and the final report of
+//! `promote` and `switch`. Pure.
 
-/// How the standby's revision compares with those that clients have seen on the primary.
+/// How the standby's history relates to the revisions that clients have seen on the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Advice {
-    /// It has each revision that clients have seen.
+    /// The standby has every revision that clients have seen.
     Same,
-    /// The same, but some keys with a lease were created in another one.
+    /// Like `Same`, but some leased keys have a different create revision. Locks and elections of
+    /// etcd's concurrency package depend on the create revision.
     SameButLocks,
-    /// It is at the primary's revision, and compacted past those that were merged.
+    /// The standby is at the primary's revision, and compacted past the merged revisions.
     Merged,
-    /// The same, and some keys with a lease were created in another one.
+    /// Like `Merged`, and some leased keys have a different create revision.
     MergedButLocks,
-    /// It has those that were not lost, and is compacted beyond the others.
+    /// The standby kept the replicated revisions, and is compacted past those that were lost.
     Beyond,
-    /// Compacted beyond all that clients have seen: watches are told, and begin anew.
+    /// The standby is compacted past every revision that clients have seen: watches are cancelled,
+    /// and clients must restart them.
     Ahead,
-    /// Below it: a watch that goes on hangs in silence.
+    /// The standby's revision is below what clients have seen: a resumed watch hangs without an
+    /// error.
     Below,
 }
 
@@ -38,8 +42,8 @@ const SOME_LOCKS: &str =
     "some locks and elections of etcd's concurrency package may be lost: restart who holds them";
 
 impl Advice {
-    /// For an aligned standby that has all that clients have seen. `strayed`: keys with a lease
-    /// that it created in another revision.
+    /// The impact for an aligned standby that has every write that clients have seen. `strayed`
+    /// counts the leased keys whose create revision differs from the primary's.
     pub(super) fn of_whole(is_merged: bool, strayed: u64) -> Self {
         match (is_merged, strayed) {
             (false, 0) => Self::Same,
@@ -54,7 +58,7 @@ impl Advice {
         matches!(self, Self::Same | Self::SameButLocks)
     }
 
-    /// A line for each kind of client.
+    /// One line of advice for each kind of client.
     #[must_use]
     pub fn lines(self) -> &'static [&'static str] {
         match self {

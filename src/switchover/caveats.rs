@@ -1,5 +1,5 @@
-//! The ways in which a promoted standby would not be the primary, to be told before the operator
-//! agrees. Changes nothing. IO.
+//! Lists the ways in which the promoted standby would differ from the primary. `promote` and
+//! `switch` print them before they prompt for confirmation. Changes nothing.
 
 use itertools::Itertools as _;
 
@@ -24,7 +24,7 @@ pub struct Caveat {
     pub text: String,
 }
 
-/// `is_planned`: for a switch-over, which reads the users of a watched primary itself.
+/// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
 pub async fn caveats(
     clusters: &Clusters,
     known: &Assessment,
@@ -37,7 +37,8 @@ pub async fn caveats(
     let mut statuses = known.primary.statuses();
     let is_restored = statuses.any(|status| status.is_of_other_history(&known.checkpoint));
     let mut caveats = vec![("primary", is_restored.then(|| RESTORED.to_owned()))];
-    // A switchover has waited for their repair, unless it found the primary frozen.
+    // A switchover has already waited for the repair of stray writes, unless the primary was
+    // frozen.
     if !is_planned || known.checkpoint.frozen.is_some() {
         caveats.push(("keys", Box::pin(strays::caveat(clusters)).await?));
     }
@@ -61,7 +62,8 @@ pub async fn caveats(
     Ok(caveats.collect())
 }
 
-/// Keys that a client wrote in the standby stay; those of other streams are taken over.
+/// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps
+/// those, but takes over the keys of other streams.
 async fn shadowed(standby: &Etcd, stream: &str, scope: &Scope) -> Result<Option<String>, Failure> {
     let (copies, cluster) = (Copies::of(stream), standby.cluster());
     let survey = copies.survey(cluster, scope.standby_ranges()).await?;
@@ -84,7 +86,8 @@ fn uncopied(has_auth: bool) -> String {
     format!("a shared stream copies none: {then}")
 }
 
-/// A watch with role root would have enabled auth in the standby along with the primary.
+/// Warns that a watch source has the users only as of its last poll. With role root, the watch
+/// would have enabled auth in the standby when the primary did.
 fn polled(has_auth: bool) -> String {
     let then = match has_auth {
         true => "A watch without role root copies none",
@@ -93,7 +96,8 @@ fn polled(has_auth: bool) -> String {
     format!("as of the watch's last poll, unless a member gives a snapshot. {then}")
 }
 
-/// A watch without role root has left the standby's users alone, and a switch-over does not.
+/// Lists the standby's users that a switchover would remove. A watch without role root leaves the
+/// standby's users unchanged, but a switchover replaces them with the primary's.
 async fn replaced(clusters: &Clusters, standby: &mut Etcd) -> Result<Option<String>, Fatal> {
     let theirs = Etcd::new(clusters.connect().await?).users().await?;
     if theirs.is_empty() {

@@ -1,4 +1,5 @@
-//! The two clusters of a stream, and how a verb reaches them. IO.
+//! `Clusters`, the input of `promote`, `switch` and `drill`: the primary, the standby and the
+//! options, with helpers to log in, read the stream's record and take over the stream.
 
 use super::stream;
 use super::survey::sort_endpoints;
@@ -24,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 pub struct Clusters {
     pub standby: Client,
     pub stream: String,
-    /// The primary, as far as it may still answer.
+    /// `None` without `--primary-endpoints`. In a failover, its members may be unreachable.
     pub primary: Option<Client>,
     pub remains: Remains,
-    /// Go on though the primary takes writes.
+    /// Continue even if the primary accepts writes.
     pub force: bool,
     pub handover: Handover,
 }
@@ -40,20 +41,20 @@ pub struct Handover {
     pub fences_primary: bool,
 }
 
-/// The files that are left of a primary, apart from members that answer.
+/// How a failover recovers unreplicated entries from a lost primary.
 #[derive(Clone, Debug, Default)]
 pub struct Remains {
     /// Data directories of stopped members.
     pub data_dirs: Vec<PathBuf>,
-    /// Do without entries that only members have that answer.
+    /// Promote without the entries that only the reachable members of the primary have.
     pub accepts_loss: bool,
 }
 
-/// How long the standby may take for the first writes.
+/// The timeout for the first writes to the standby when a command takes over the stream.
 const TAKEN_WITHIN: Duration = Duration::from_secs(120);
 
 impl Clusters {
-    /// For work on the standby alone.
+    /// For operations that involve only the standby.
     #[must_use]
     pub fn of_standby(standby: Client, stream: String) -> Self {
         Self {
@@ -66,8 +67,8 @@ impl Clusters {
         }
     }
 
-    /// Finds out which members answer: one that hangs would cost its patience at each step, also
-    /// while the primary is frozen.
+    /// Moves unresponsive endpoints to the end of each list. A member that hangs would otherwise
+    /// cost a timeout at each step, even while the primary is frozen.
     pub async fn find_members(&mut self) {
         let standby = sort_endpoints(&mut self.standby);
         match &mut self.primary {
@@ -81,8 +82,8 @@ impl Clusters {
         Ok((standby, cluster))
     }
 
-    /// The same, as whichever user it lets in: a promotion that was begun may have removed the
-    /// stream's.
+    /// Connects to the standby as the stream's user, or else as the user that replaces it in a
+    /// promotion: an unfinished promotion may already have removed the stream's user.
     pub async fn let_in(&self) -> Result<(Client, Etcd, ClusterId), Failure> {
         let user = &self.standby.user;
         let mut first = None;
@@ -100,8 +101,8 @@ impl Clusters {
         Err(first.unwrap_or(Failure::Unknown("no user".to_owned())))
     }
 
-    /// The stream's user, if it has a password that another one can have, too. The name of one that
-    /// logs in by certificate is not ours to choose.
+    /// The stream's user, if it logs in with a password that a replacement user can share. With
+    /// certificate login, the common name fixes the user's name, so the user cannot be replaced.
     pub(super) fn user(&self) -> Option<&str> {
         let has_password = self.standby.session.credentials().is_some();
         has_password.then_some(self.standby.user.as_str())
@@ -116,12 +117,12 @@ impl Clusters {
         Fatal::new(Exit::Failed, message)
     }
 
-    /// The checkpoint, and its revision.
+    /// Reads the checkpoint and the mod revision of its key.
     pub(super) async fn checkpoint(&self, standby: &mut Etcd) -> Result<(Checkpoint, i64), Fatal> {
         stream::checkpoint(standby, &self.stream).await
     }
 
-    /// Takes the stream from its writer.
+    /// Takes over the stream from its current writer.
     pub(super) async fn replica(
         &self,
         mut standby: Etcd,
@@ -151,10 +152,10 @@ impl Clusters {
         primary.connect(Role::PRIMARY).await
     }
 
-    /// The members by which the primary is frozen for this standby.
+    /// The member ids of the alarms that freeze the primary for this standby.
     ///
     /// # Errors
-    /// If it is frozen for another one, too.
+    /// If the primary is frozen for another standby.
     pub(super) async fn frozen_for(
         &self,
         primary: &Cluster,
@@ -168,7 +169,8 @@ impl Clusters {
         }
     }
 
-    /// Its clients must not write to two clusters.
+    /// The error for a primary that is frozen for another standby. Continuing could let clients
+    /// write to two clusters.
     pub(super) fn frozen_for_another() -> Fatal {
         let message = message![
             "the primary is frozen for another standby, which clients may use by now: go on with that \
@@ -178,7 +180,7 @@ impl Clusters {
         Fatal::new(Exit::Failed, message)
     }
 
-    /// The options for the commands that messages suggest.
+    /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
         self.standby
@@ -216,13 +218,13 @@ impl Clusters {
     }
 }
 
-/// Tells the operator how to unfreeze the primary without asking any standby.
+/// Tells the operator how to unfreeze the primary without involving any standby.
 pub(super) fn disarm() -> Message {
     let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
     message![disarm, " lets the primary take writes again"]
 }
 
-/// Installs the snapshot that an interrupted instance has left.
+/// The command that installs the snapshot that an interrupted instance has left.
 #[must_use]
 pub fn replay_unfinished(primary: ClusterId) -> Command {
     Command::syncer("replay --snapshot unfinished.db --primary-cluster-id").arg(primary)

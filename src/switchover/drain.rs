@@ -1,13 +1,15 @@
-//! Brings entries over that the standby lacks and a lost primary still has. IO.
+//! Recovers the entries that a lost primary still has and the standby is missing. `promote` calls
+//! this before it fences the stream.
 //!
 //! ```text
 //! data directories of stopped members --+
 //!                                       +--replay--> standby
-//! snapshot of a member that answers ----+
+//! snapshot of a reachable member -------+
 //! ```
 //!
-//! A member without a quorum still gives a snapshot of its database, from etcd 3.5 on. It does not
-//! let a user log in with a password, but a certificate will do.
+//! A member without a quorum still serves a snapshot, which can be replayed from etcd 3.5 on: a
+//! database of 3.4 does not record the term. Such a member accepts no password login, but it does
+//! accept a client certificate.
 
 use std::time::Duration;
 
@@ -30,8 +32,7 @@ use crate::{replay, replica};
 const REMEDY: &str = "stop that member and name its disk with --data-dir, or promote without these \
                       entries with --accept-loss";
 
-/// Writes everything to the standby that it lacks and that can be had; how many entries
-/// that were.
+/// Writes all recoverable entries to the standby, and returns their number.
 pub(super) async fn drain(
     clusters: &Clusters,
     known: &Assessment,
@@ -91,31 +92,31 @@ pub(super) async fn drain(
     Ok(brought + entries(&held, &report))
 }
 
-/// The member to take entries from that the standby lacks, if there is one.
+/// The member from which to recover missing entries, if there is one.
 fn survivor<'a>(
     clusters: &Clusters,
     known: &'a Assessment,
     held: &Checkpoint,
 ) -> Option<(&'a str, &'a Status)> {
     let (endpoint, status) = known.primary.furthest()?;
-    // Users and leases change without a revision, and a watch has them as of its last poll.
+    // Users and leases change without a revision, and a watch has them only as of its last poll.
     let may_lack_polls = held.is_watched() && status.ahead_of(held) == Some(0);
-    // One that takes writes is ahead all the time, and an operator who forces a promotion knows it.
+    // A primary that accepts writes is always ahead, and the operator has accepted that by --force.
     if clusters.remains.accepts_loss || (known.primary.takes_writes() && !may_lack_polls) {
         return None;
     }
     let (ahead, completes) = (status.ahead_of(held)?, !held.is_whole());
-    // After the freeze there are only writes that were refused.
+    // After the freeze, the log contains only rejected writes.
     let has_more = known.checkpoint.frozen.is_none() && (ahead > 0 || may_lack_polls);
     (completes || has_more).then_some((endpoint, status))
 }
 
-/// Whether a standby between two states of the primary can be made whole.
+/// True if there is a source from which a half-installed snapshot can be completed.
 pub(super) fn can_complete(clusters: &Clusters, known: &Assessment) -> bool {
     !clusters.remains.data_dirs.is_empty() || survivor(clusters, known, &known.checkpoint).is_some()
 }
 
-/// Fails early if the drain would fail after the operator has confirmed.
+/// Fails before the confirmation prompt if the recovery would fail after it.
 pub(super) fn check_survivor(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     match survivor(clusters, known, &known.checkpoint) {
         Some((endpoint, status))
@@ -148,7 +149,7 @@ async fn replay(
         until_index: None,
         until_revision: None,
         replica: replica::ReplicaOptions {
-            // Clients are waiting.
+            // Merge revisions early, because clients are waiting.
             exact_replay_max: replica::ReplayLimit::Fixed(replica::HURRIED_REPLAY_MAX),
             ..stream::options(&clusters.standby, &clusters.stream, held)?
         },
@@ -162,7 +163,7 @@ async fn replay(
     .await
 }
 
-/// Saves the database of a member that may have no quorum.
+/// Saves a snapshot from a member that may have no quorum.
 async fn fetch(
     primary: &Client,
     endpoint: &str,
@@ -184,7 +185,8 @@ async fn fetch(
     Ok(file)
 }
 
-/// For a watch only those with a revision can be counted.
+/// The number of recovered entries. For a watch source, only entries with a revision can be
+/// counted.
 fn entries(held: &Checkpoint, report: &replay::ReplayReport) -> u64 {
     match held.is_watched() {
         true => report.revision.0.abs_diff(held.revision.0),

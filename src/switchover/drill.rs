@@ -1,4 +1,4 @@
-//! `drill`: a promotion rehearsed on a copy of the standby, which is thrown away afterwards. IO.
+//! Implements `etcd-syncer drill`: rehearses a promotion on a temporary local copy of the standby.
 //!
 //! ```text
 //! standby --snapshot--> etcd on this machine --promote--> report
@@ -25,16 +25,16 @@ use crate::exit::{Exit, Fatal};
 use crate::pipeline::plan::auth::Access;
 use crate::tls::{Link, Pair, Tls, TlsSettings};
 
-/// Where the copy runs.
+/// The directories in which the drill finds etcd and stores the copy.
 #[derive(Clone, Debug)]
 pub struct DrillSite {
-    /// Folder with `etcd` and `etcdutl` (`etcdctl` for 3.4); those of `PATH` if none is given.
+    /// The directory with `etcd` and `etcdutl` (`etcdctl` for 3.4). `None` searches `PATH`.
     pub programs: Option<PathBuf>,
-    /// Folder for the copy, which is as large as the standby's database.
+    /// The directory for the copy, which is as large as the standby's database.
     pub folder: PathBuf,
 }
 
-/// How long the copy may take until it answers.
+/// The time limit, from the start of the drill, for the copy to respond.
 const START_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
@@ -51,7 +51,7 @@ pub async fn drill(
     let snapshot = folder.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
     let standby = clusters.standby.connect(Role::STANDBY).await?;
-    // On the copy a refusal would look like a slow start.
+    // Check the record now: on the copy, a refusal would be retried like a slow start.
     let (mut records, cluster) = clusters.standby().await?;
     let record = clusters.record(&mut records).await?;
     record.ok_or_else(|| clusters.nothing(cluster))?;
@@ -59,7 +59,7 @@ pub async fn drill(
     let user = &clusters.standby.user;
     let certified = match clusters.standby.access {
         Access::Certificate => Some(certificate(folder.path(), user)?),
-        // The password is the same there, and TLS is not needed on this machine.
+        // The copy has the same password, and a loopback connection needs no TLS.
         Access::Password | Access::NoPassword => None,
     };
     let (pair, tls) = certified.unzip();
@@ -67,7 +67,7 @@ pub async fn drill(
     let standby = Client {
         endpoints: vec![copy.url.clone()],
         session: clusters.standby.session.as_user(user).over(tls),
-        // The peer URLs are those of the real standby.
+        // The configured peer URLs belong to the real standby.
         peer_port: None,
         ..clusters.standby.clone()
     };
@@ -89,7 +89,8 @@ pub async fn drill(
     Box::pin(promote(&rehearsal, &known, show)).await
 }
 
-/// A certificate that logs this user in. The copy shows it, too, and trusts no other.
+/// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
+/// certificate and as its only trusted CA.
 fn certificate(folder: &Path, user: &str) -> Result<(Pair, Tls), Fatal> {
     let unmade = |error: rcgen::Error| failed("make a certificate", &error);
     let mut wanted = CertificateParams::new([HOST.to_owned()]).map_err(unmade)?;
@@ -116,7 +117,7 @@ fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
     Fatal::new(Exit::Failed, format!("cannot {what}: {error}"))
 }
 
-/// An etcd of one member on this machine; it ends with this.
+/// A local single-member etcd, which is killed on drop.
 struct Copy {
     url: String,
     process: Child,
@@ -124,7 +125,8 @@ struct Copy {
 }
 
 impl Copy {
-    /// With a certificate it takes that for a login.
+    /// Restores the snapshot and starts etcd. With `pair`, etcd accepts that certificate as a
+    /// login.
     fn start(
         place: &DrillSite,
         folder: &TempDir,
@@ -162,7 +164,7 @@ impl Copy {
         })
     }
 
-    /// With the last lines of the copy's log.
+    /// Appends the last lines of the copy's log to an error.
     fn explain(&self, error: &Fatal) -> Fatal {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
@@ -174,13 +176,13 @@ impl Copy {
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ended = self.process.kill();
         let _ended = self.process.wait();
     }
 }
 
-/// Makes a data directory of a snapshot, for a member at this URL.
+/// Restores a snapshot into a data directory, for a member with the peer URL `peer`.
 fn restore(place: &DrillSite, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
     let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
         let mut command = program(place, name);

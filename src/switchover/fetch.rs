@@ -1,14 +1,16 @@
-//! Fetches the database of a running primary, and the metadata that only a running member has. IO.
+//! Fetches a snapshot from a running primary, with the metadata that only a running member can
+//! report. `seed` and `switch --back` use it, as does the raft source.
 //!
-//! From 3.5 on a database says up to which entry it goes, and of which term that is. Up to 3.4
-//! there is no term. It follows from the member's status before and after the snapshot: terms only
-//! rise, so an entry that was applied between two of the same term has that term. For this some key
-//! must be written after the first answer, or have been the last thing that was.
+//! From etcd 3.5 on, a database records the index and the term of its last entry. A database of 3.4
+//! has no term, so the term is derived from the member's status before and after the snapshot.
+//! Terms only increase, so an entry applied between two entries of the same term has that term.
+//! This requires that a key is written after the first status, or that the last applied entry wrote
+//! a key.
 //!
 //! # Source
-//! etcd 3.4 `etcdserver/server.go`, `apply`: the term that a member tells is that of the last entry
-//! that it applied, and is set right after the index. `mvcc/kvstore_txn.go`, `End`: the index that
-//! the database has is that of the last entry that changed keys.
+//! etcd 3.4 `etcdserver/server.go`, `apply`: a member reports the term of its last applied entry,
+//! and sets it right after the index. `mvcc/kvstore_txn.go`, `End`: the database's index is that of
+//! the last entry that changed keys.
 
 use std::fs::File;
 use std::io::{self, Seek as _};
@@ -27,19 +29,19 @@ use crate::exit::{Exit, Fatal, with_causes};
 use crate::replica::install::Target;
 use crate::snapshot::{self, Contents, DbFile, Raft};
 
-/// The metadata that a database alone does not hold, as far as it is known.
+/// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
 pub(super) struct DatabaseOrigin {
     pub(super) cluster: ClusterId,
-    /// Unknown for a saved snapshot.
+    /// `None` for a snapshot that was saved earlier.
     around: Option<Around>,
 }
 
-/// A member's answers that were the same before and after its snapshot.
+/// What a member reported identically before and after its snapshot.
 #[derive(Clone, Debug)]
 struct Around {
     members: Vec<Member>,
-    /// The term of every entry from this index on that is in the snapshot; none if the term rose.
+    /// The term of every entry in the snapshot from this index on. `None` if the term increased.
     term: Option<(RaftIndex, Term)>,
 }
 
@@ -47,25 +49,25 @@ struct View {
     cluster: ClusterId,
     member: MemberId,
     members: Vec<Member>,
-    /// The terms of two of the last entries that it applied, one after the other.
+    /// The term of the last applied entry, from two consecutive status requests.
     terms: [Term; 2],
-    /// One applied entry, no earlier than that of the first term.
+    /// The index of an applied entry, no earlier than the entry of the first term.
     applied: RaftIndex,
 }
 
-/// How long to wait for a key that is written to a primary of 3.4.
+/// How long to wait for a client to write a key to a primary that runs etcd 3.4.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// etcd's words to a user who may not have a snapshot.
+/// etcd's error messages for a user that lacks permission to take a snapshot.
 const REFUSALS: [&str; 3] = [
     "permission denied",
     "user name is empty",
     "invalid user ID or password",
 ];
 
-/// Fetches a snapshot from the first member that gives one. `ours`: a key that may be written
-/// there, so that we need not wait for a client of a primary of 3.4.
+/// Fetches a snapshot from the first member that serves one. `ours` is a key that etcd-syncer may
+/// write in the primary, which on etcd 3.4 avoids waiting for a client's write.
 pub(super) async fn fetch(
     primary: &Client,
     file: &File,
@@ -91,7 +93,7 @@ pub(super) async fn fetch(
     Err(Fatal::new(Exit::Failed, message))
 }
 
-/// Fetches a snapshot with its place in the raft log, to be installed.
+/// Fetches a snapshot and determines its position in the raft log, ready for installation.
 pub async fn fetch_target(
     primary: &Client,
     file: &NamedTempFile,
@@ -121,7 +123,7 @@ async fn fetch_from(
         Fatal::new(Exit::Failed, message)
     })?;
     cluster.save(copy).await?;
-    // The token may have become too old meanwhile.
+    // Log in again: the auth token may have expired during the transfer.
     let cluster = member.connect(Role::PRIMARY).await?;
     let after = View::of(&cluster).await?;
     if (before.member, &before.members) != (after.member, &after.members) {
@@ -140,7 +142,7 @@ async fn fetch_from(
     })
 }
 
-/// Another member may have begun to send something.
+/// Truncates the file, which may contain a partial snapshot from another member.
 fn emptied(file: &File) -> io::Result<File> {
     file.set_len(0)?;
     let mut copy = file.try_clone()?;
@@ -148,7 +150,7 @@ fn emptied(file: &File) -> io::Result<File> {
     Ok(copy)
 }
 
-/// Makes sure that a primary of 3.4 writes a key, or waits for that for a while.
+/// On etcd 3.4, writes the key `ours`, or else waits a limited time for a client to write a key.
 async fn wait_for_write(cluster: &Cluster, ours: Option<&Bytes>) -> Result<(), Fatal> {
     let status = cluster.status().await?;
     if !status.version().starts_with("3.4.") {
@@ -190,7 +192,7 @@ impl View {
 }
 
 impl DatabaseOrigin {
-    /// Of a saved snapshot.
+    /// The origin of a saved snapshot, of which only the cluster id is known.
     pub(super) fn of(cluster: ClusterId) -> Self {
         let around = None;
         Self { cluster, around }
@@ -222,7 +224,7 @@ impl DatabaseOrigin {
         self.told().unwrap_or_else(|| contents.conf_state())
     }
 
-    /// The same, as a running member told them.
+    /// The voters and the learners, as the running member reported them.
     fn told(&self) -> Option<(Vec<MemberId>, Vec<MemberId>)> {
         let members = &self.around.as_ref()?.members;
         let of_kind = |is_learner| {
@@ -233,7 +235,7 @@ impl DatabaseOrigin {
         Some((of_kind(false), of_kind(true)))
     }
 
-    /// The database that was fetched to `path`, to be installed.
+    /// Describes the database at `path` for installation.
     fn target(&self, path: &Path, raft: &Raft) -> Result<Target, Fatal> {
         let (voters, learners) = self.told().unwrap_or_default();
         Ok(Target {

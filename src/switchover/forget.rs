@@ -1,4 +1,4 @@
-//! `promote --forget`: removes our keys and our user from a promoted cluster. IO.
+//! Implements `promote --forget`: removes etcd-syncer's keys and user from a promoted cluster.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 
@@ -14,8 +14,8 @@ use crate::replica::standby::{Auth as _, Etcd, Guard};
 use crate::replica::{Promoting, is_replaceable, promoted_user};
 use crate::text::{Command, Escape as _, Side, message};
 
-/// Removes the stream's records and our user. Without them the old primary cannot become a standby
-/// by receiving only the differences.
+/// Removes the stream's records and etcd-syncer's user. Without the records, `switch --back` can no
+/// longer make the old primary a standby by writing only the differences.
 pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<(), Fatal> {
     let mut steps = Steps::new(&mut show);
     let (client, mut standby, _) = clusters.let_in().await?;
@@ -33,7 +33,7 @@ pub async fn forget(clusters: &Clusters, mut show: impl FnMut(&Done)) -> Result<
     let user = noted.or_else(|| clusters.user().map(promoted_user));
     let us = client.session.credentials().map(|ours| &ours.name);
     let is_us = us == user.as_ref();
-    // A user that removes itself can do nothing afterwards.
+    // A user that deletes itself can send no further requests, so in that case it is deleted last.
     if !is_us {
         remove_user(&mut standby, user.as_deref(), &mut steps).await?;
     }

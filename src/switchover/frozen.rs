@@ -1,4 +1,9 @@
-//! The alarms that freeze a primary for a switch-over. IO.
+//! Freezes and unfreezes a primary by raising and clearing etcd alarms, and determines from a list
+//! of alarms whether a cluster is frozen.
+//!
+//! A freeze is a NOSPACE and a CORRUPT alarm for the same invented member id. Only CORRUPT stops
+//! all changes to keys and leases. On etcd up to 3.5, a NOSPACE alarm that the primary raises later
+//! by itself would replace CORRUPT and allow deletes again, unless NOSPACE is already active.
 
 use std::collections::BTreeSet;
 
@@ -10,25 +15,27 @@ use crate::etcd::version::Version;
 use crate::exit::Fatal;
 use crate::pipeline::freeze;
 
-/// The alarms that freeze a cluster. In this order no write slips between the two, on any release.
+/// The alarms that freeze a cluster. In this order, no write gets through afterwards on any etcd
+/// version.
 const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 
 impl Cluster {
-    /// From the answer on no key and no lease changes there.
+    /// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
     pub(crate) async fn freeze(&self, member: MemberId) -> Result<(), Fatal> {
         self.set_alarms(AlarmAction::Activate, member, FREEZE).await
     }
 
-    /// The same for a cluster that may have one alarm of an earlier freeze left.
+    /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
     pub(crate) async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
-        // Up to 3.5 a new alarm has no effect beside an old one of its kind.
+        // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
         if can_thaw(self.status().await?.version()) {
             self.thaw(&self.half_frozen_by().await?).await?;
         }
         self.freeze(member).await
     }
 
-    /// Clears the alarms of these members; without any others the primary takes writes again.
+    /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
+    /// writes.
     pub(crate) async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
         for member in members {
             let both = [AlarmType::Corrupt, AlarmType::Nospace];
@@ -38,33 +45,35 @@ impl Cluster {
         Ok(())
     }
 
-    /// The members of switch-overs that keep it from taking writes.
+    /// The member ids of the freezes that have both alarms active.
     pub(crate) async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
         Ok(frozen_by(&self.alarms().await?))
     }
 
-    /// The same, and those of which one alarm is left: from 3.6 on that refuses writes, too.
+    /// Like `frozen_by`, but includes freezes with only one alarm left. From etcd 3.6 on, a single
+    /// remaining alarm still rejects writes.
     pub(crate) async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
         Ok(half_frozen_by(&self.alarms().await?))
     }
 
-    /// True if alarms switch off its checks of who may change users, as they do up to 3.5.
+    /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
+    /// users and roles until the member restarts.
     pub(super) async fn lets_anybody_change_users(&self) -> Result<bool, Fatal> {
         Ok(can_thaw(self.status().await?.version()))
     }
 }
 
-/// True up to etcd 3.5, where each change of an alarm replaces all checks of a member: clearing
-/// NOSPACE lifts CORRUPT as well.
+/// True for etcd up to 3.5, where each alarm change replaces a member's whole apply chain, so that
+/// clearing NOSPACE lifts CORRUPT as well. Also true for an unparsable version.
 #[must_use]
 pub fn can_thaw(version: &str) -> bool {
     Version::parse(version).is_none_or(|version| version.line() < (3, 6))
 }
 
-/// The members whose alarms keep a cluster from changing any key. For `can_thaw`, see [`can_thaw`].
+/// The member ids whose alarms prevent all changes to keys. For `can_thaw`, see [`can_thaw`].
 #[must_use]
 pub fn stopped_by(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
-    // An alarm that etcd has raised is effective by itself on every version.
+    // A CORRUPT alarm that etcd raised itself is effective alone on every version.
     let is_effective = |member: &MemberId| {
         !can_thaw || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
     };
@@ -77,14 +86,15 @@ pub fn stopped_by(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<Membe
         .collect()
 }
 
-/// The members of switch-overs with both alarms: up to 3.5 it takes writes once one is cleared.
+/// The member ids of freezes with both alarms. etcd up to 3.5 accepts writes once either is
+/// cleared.
 fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let mut members = half_frozen_by(alarms);
     members.retain(|member| FREEZE.iter().all(|kind| alarms.contains(&(*member, *kind))));
     members
 }
 
-/// The members of switch-overs with any alarm.
+/// The member ids of freezes with at least one alarm.
 fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
     let members = alarms.iter().map(|(member, _)| *member);
     let members: BTreeSet<_> = members.filter(|id| freeze::is_member(*id)).collect();

@@ -1,4 +1,5 @@
-//! Keeps leases alive in the standby for clients that come later. IO.
+//! Renews leases in the standby for clients that have not moved yet: during a promotion, and
+//! afterwards for `switch --hold`.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use super::clusters::Clusters;
 use crate::exit::{Exit, Fatal};
 use crate::replica::{Kept, Wanted, state_at};
 
-/// Between two attempts to reach the standby.
+/// The delay between two attempts to reach the standby.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 /// Renews leases in the background until the handle is dropped.
@@ -19,7 +20,7 @@ pub(super) fn keep_leases(clusters: &Clusters, kept: &Kept) -> AbortOnDropHandle
 
 async fn renew(clusters: &Clusters, kept: &Kept) {
     loop {
-        // A promotion replaces the user that we log in as.
+        // Log in again on each attempt, because a promotion replaces etcd-syncer's user.
         let failure = match clusters.let_in().await {
             Ok((_, mut standby, _)) => kept.keep_alive(&mut standby).await,
             Err(failure) => failure,
@@ -29,8 +30,8 @@ async fn renew(clusters: &Clusters, kept: &Kept) {
     }
 }
 
-/// Renews the leases that the primary had, in the cluster that took its place, for so long.
-/// Those of clients that are gone end later by that. How many are left.
+/// Renews the primary's leases in the promoted cluster for `time`, which also delays the expiry of
+/// leases whose clients are gone. Returns the number of leases that still exist.
 pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, Fatal> {
     let until = Instant::now() + time;
     let (mut standby, _) = clusters.standby().await?;

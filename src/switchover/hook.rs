@@ -1,4 +1,5 @@
-//! `--on-open`: runs the operator's command that moves the clients. IO.
+//! Runs the operator's `--on-open` command, which moves the clients once `promote` or `switch` has
+//! opened the standby.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -14,9 +15,10 @@ use crate::config::Hook;
 use crate::exit::{Exit, Fatal};
 
 const SHELL: &str = "/bin/sh";
-/// The report keeps the end of the output.
+/// The report keeps only this much from the end of the output.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
-/// A process that the command left in the background may keep the output open.
+/// How long to wait for the end of the output after the command exits. A background process that
+/// the command started may keep the pipe open.
 const OUTPUT_ENDS_WITHIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -74,7 +76,7 @@ pub(super) async fn run(hook: &Hook, variables: &[(&str, String)]) -> HookReport
     }
 }
 
-/// The exit status; none after the time limit.
+/// Returns the exit status, or `None` if the time limit was reached.
 async fn execute(
     hook: &Hook,
     variables: &[(&str, String)],
@@ -101,7 +103,7 @@ async fn execute(
             (ended, true)
         }
     };
-    // A command that has ended may leave processes behind on purpose.
+    // A command that exited in time may have left background processes on purpose, so keep them.
     group.0 = group.0.filter(|_| ended.is_err());
     drop(group);
     if !is_read && let Ok(read) = timeout(OUTPUT_ENDS_WITHIN, reading).await {

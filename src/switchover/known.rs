@@ -1,4 +1,5 @@
-//! The facts that a promotion starts from. Pure, except for asking whether the standby has room.
+//! `Assessment`, the state of both clusters that `promote` and `switch` start from, and the errors
+//! for a standby that cannot be promoted. Only `check_room` does I/O.
 
 use etcd_client::AlarmType;
 
@@ -14,27 +15,28 @@ use crate::text::{Command, Escape as _, Message, Side, message};
 #[derive(Debug)]
 pub struct Assessment {
     pub cluster: ClusterId,
-    /// It says that the primary is frozen only if that is still so.
+    /// Its `frozen` field is cleared if the primary is no longer frozen, unless the standby is
+    /// open.
     pub checkpoint: Checkpoint,
-    /// A promotion that was begun, and the guard of its record.
+    /// A promotion that has already started, and the guard for writing its record.
     pub promotion: Option<(Promotion, Guard)>,
     pub primary: Survey,
 }
 
 impl Assessment {
-    /// Entries that a surviving member knows and the standby lacks.
+    /// The number of entries that a surviving member has and the standby is missing.
     #[must_use]
     pub fn missing(&self) -> Option<u64> {
         self.missing_after(&self.checkpoint)
     }
 
-    /// Entries that the primary was ahead at the syncer's last write.
+    /// The number of entries by which the primary was ahead when the checkpoint was written.
     #[must_use]
     pub fn backlog(&self) -> Option<u64> {
         backlog(&self.checkpoint)
     }
 
-    /// True if a learner was installing a snapshot at its last write.
+    /// True if a raft source was installing a snapshot when the checkpoint was written.
     #[must_use]
     pub fn has_unfinished_snapshot(&self) -> bool {
         self.checkpoint.phase != Phase::Streaming && !self.checkpoint.is_watched()
@@ -52,12 +54,13 @@ impl Assessment {
     }
 }
 
-/// None if no entry is known, and for a frozen primary, whose entries have no effect.
+/// `None` if the checkpoint records no backlog, or if the primary is frozen: entries after the
+/// freeze have no effect.
 pub(super) fn backlog(held: &Checkpoint) -> Option<u64> {
     (held.frozen.is_none() && held.backlog > 0).then_some(held.backlog)
 }
 
-/// For a checkpoint that [is disowned](Checkpoint::is_disowned), or beyond the primary.
+/// The error for a checkpoint that [is disowned](Checkpoint::is_disowned) or ahead of the primary.
 pub(super) fn other_history() -> Message {
     message![
         "the primary has another history than the standby, as after a restore from a backup. The \
@@ -66,12 +69,12 @@ pub(super) fn other_history() -> Message {
     ]
 }
 
-/// The warning for a standby between two states of the primary, if it is promoted anyway.
+/// The warning for a standby that is promoted with a half-installed snapshot.
 pub(super) const BETWEEN_STATES: &str =
     "A SNAPSHOT IS HALF INSTALLED: some keys are older than others, and leases may be missing";
 
-/// Fails if the standby is full: nothing can be written there, and a running syncer may still hold
-/// entries of the primary that it has no room for.
+/// Fails if the standby is out of space. Nothing can be written then, and a running instance may
+/// still have buffered entries that did not fit.
 pub(super) async fn check_room<S: Leases>(standby: &mut S) -> Result<(), Fatal> {
     let alarms = standby.alarms().await?;
     let Some((member, _)) = alarms

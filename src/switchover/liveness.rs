@@ -1,4 +1,5 @@
-//! Refuses a failover while there is evidence that the primary accepts writes. IO.
+//! Prevents split brain: `promote` calls this to refuse a failover while there is evidence that the
+//! primary accepts writes.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +11,8 @@ use crate::replica::standby::{Etcd, Leases as _};
 use crate::text::{Command, message};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
-/// Beyond the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
-/// has lost its quorum sends heartbeats for up to two election timeouts.
+/// Added to the signal's TTL: etcd revokes an expired lease within half a second, and a leader that
+/// has lost its quorum keeps sending heartbeats for up to two election timeouts.
 const MARGIN: Duration = Duration::from_secs(2);
 
 const WRITABLE: &str = "the primary takes writes: clients would write to both clusters. Stop its \
@@ -29,7 +30,7 @@ pub(super) async fn check_primary_is_lost(
     if survey.takes_writes() {
         return Err(Fatal::new(Exit::Failed, WRITABLE));
     }
-    // With a quorum and no writes the primary is frozen, and its leader is heard as usual.
+    // A primary with a quorum that rejects writes is frozen, and its leader still sends heartbeats.
     if survey.has_quorum() || !has_leader_contact(standby, &clusters.stream).await? {
         return Ok(());
     }
@@ -50,7 +51,7 @@ pub(super) async fn check_primary_is_lost(
     Err(Fatal::new(Exit::Failed, message))
 }
 
-/// True if the signal outlives its TTL, so that an instance must have renewed it.
+/// True if the leader-contact signal outlives its TTL, which means that an instance renewed it.
 async fn has_leader_contact(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
     let (started, lease) = (Instant::now(), Signal::LeaderContact.lease(stream));
     while let Some(Some(signal)) = standby.look(&[lease]).await?.pop() {

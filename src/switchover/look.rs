@@ -1,4 +1,5 @@
-//! Finds out whether a standby may be promoted as it is. Changes nothing. IO.
+//! The preflight checks of `promote` and `switch`: inspects both clusters and decides whether the
+//! standby may be promoted. Changes nothing.
 
 use super::clusters::Clusters;
 use super::drain::{can_complete, check_survivor};
@@ -13,7 +14,7 @@ use crate::replica::read_guard_policy;
 use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
-/// Inspects the standby that is to be promoted. Changes nothing.
+/// Inspects the standby and the primary, and fails if the standby must not be promoted.
 pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     if let Some(on_open) = &clusters.handover.on_open {
         hook::check(on_open).await?;
@@ -26,7 +27,7 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     };
     let primary = Survey::ask(clusters.primary.as_ref()).await;
     let is_open = matches!(&promotion, Some((record, _)) if record.is_open());
-    // It may take writes again since, and the checkpoint does not show that.
+    // The primary may have been unfrozen since, which the checkpoint does not show.
     let frozen = checkpoint.frozen;
     checkpoint.frozen = frozen.filter(|by| is_open || primary.is_frozen_by(*by));
     let known = Assessment {
@@ -62,8 +63,8 @@ pub async fn look(clusters: &Clusters) -> Result<Assessment, Fatal> {
     Ok(known)
 }
 
-/// Fails for a promoted cluster that clients have left again, as when a command is repeated from
-/// the shell's history.
+/// Fails for a promoted cluster that a later switchover has frozen, as happens when an old command
+/// is repeated from the shell's history.
 async fn check_not_replaced(standby: &mut Etcd) -> Result<(), Fatal> {
     let alarms = standby.alarms().await?;
     if !alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
@@ -95,9 +96,10 @@ async fn check_still_frozen(
     Err(Fatal::new(Exit::Failed, message))
 }
 
-/// Newer releases let only role root compact, which a promotion does after the fence.
+/// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced
+/// the stream, so the permission is checked in advance.
 async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
-    // A user with the right is refused, too: this revision is in the future.
+    // This compacts nothing: etcd rejects a future revision even for a user with permission.
     match standby.compact(i64::MAX).await {
         Err(failure) if failure.is_denied() => {
             let message = message!["a promotion compacts the standby: ", failure];
@@ -107,7 +109,8 @@ async fn check_may_compact(standby: &mut Etcd) -> Result<(), Fatal> {
     }
 }
 
-/// Fails if the standby was emptied, held more before, and nothing is there that completes it.
+/// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
+/// member nor a data directory can supply the rest.
 fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     let (index, before) = (known.checkpoint.index, known.checkpoint.held_before);
     let is_missing = index < before && known.primary.index().is_none_or(|there| there < before);
@@ -123,7 +126,8 @@ fn check_emptied(clusters: &Clusters, known: &Assessment) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Fails if the standby must not be promoted as it is.
+/// Fails if the primary is the wrong cluster or is frozen for another standby, or if a
+/// half-installed snapshot cannot be completed.
 fn check(clusters: &Clusters, known: &Assessment, will_be_whole: bool) -> Result<(), Fatal> {
     let ours = known.checkpoint.primary;
     if let Some(other) = known

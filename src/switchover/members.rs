@@ -1,12 +1,12 @@
-//! Whether the members of a cluster hold the same. IO.
+//! Implements `check --members`: verifies that all voters of the primary contain the same data.
 //!
-//! Members of etcd do drift apart, by faults of etcd or of a disk, and that goes unnoticed until
-//! the one that is off becomes the leader. Each is asked for a digest of its own database at one
-//! revision. It writes nothing while it computes that, so they are asked one after the other, and
+//! Members can diverge through etcd bugs or disk faults, which goes unnoticed until the diverged
+//! member becomes the leader. Each member is asked for a hash of its database at a common revision.
+//! A member applies no writes while it computes the hash, so the members are queried one at a time,
 //! the leader last.
 //!
 //! # Source
-//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the digest depends on the compact revision.
+//! etcd `server/storage/mvcc/kvstore.go`, `hashByRev`: the hash depends on the compact revision.
 
 use std::time::Duration;
 
@@ -32,18 +32,18 @@ pub struct Member {
     pub is_leader: bool,
     pub keys: i64,
     pub digest: u32,
-    /// None while a member of the cluster may be of 3.4, which does not tell it.
+    /// `None` if any member may run etcd 3.4, which does not report the auth revision.
     pub auth_revision: Option<u64>,
-    /// Of users and roles, in that case.
+    /// A digest of users and roles, used when `auth_revision` is `None`.
     pub users_digest: Option<u64>,
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct MembersReport {
-    /// All digests are of this revision.
+    /// The revision at which all digests were computed.
     pub revision: i64,
     pub members: Vec<Member>,
-    /// Voters that do not answer, and why.
+    /// The voters that do not respond, each with the reason.
     pub unreachable: Vec<String>,
     pub verdict: Verdict,
 }
@@ -52,18 +52,18 @@ pub struct MembersReport {
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Same,
-    /// Most of the cluster's voters hold the same, and these something else.
+    /// A majority of the voters agree, and the members with these ids differ from it.
     Off(Vec<String>),
-    /// They differ, and no majority of the voters holds the same.
+    /// The members differ, and no majority of the voters agrees.
     Unclear,
 }
 
-/// Comparisons, as the primary is compacted, or users change meanwhile.
+/// Attempts at the comparison, which a concurrent compaction or change of users can disturb.
 const ATTEMPTS_MAX: u32 = 5;
 const WAIT: Duration = Duration::from_millis(500);
 const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 
-/// A connection to one member alone.
+/// A connection to a single member.
 struct Peer {
     cluster: Cluster,
     client: Client,
@@ -96,7 +96,7 @@ impl Peer {
     }
 }
 
-/// Compares all voters of a cluster, also those that `primary` does not name.
+/// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
 pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
     let (peers, unreachable) = Box::pin(peers(primary)).await?;
     let voters = peers.len() + unreachable.len();
@@ -112,7 +112,7 @@ pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
             }
         };
         let verdict = judge(&members, voters);
-        // Users may have changed between two answers.
+        // Confirm a difference with a second attempt: users may have changed between two responses.
         if verdict == Verdict::Same || attempts >= 2 {
             return Ok(MembersReport {
                 revision,
@@ -125,13 +125,13 @@ pub async fn compare(primary: &Client) -> Result<MembersReport, Fatal> {
     }
 }
 
-/// The voters that answer, the leader last, and the others.
+/// Returns the reachable voters with the leader last, and a description of each unreachable voter.
 async fn peers(primary: &Client) -> Result<(Vec<Peer>, Vec<String>), Fatal> {
     let any = primary.connect(Role::PRIMARY).await?;
     let listed = any.member_list().await?;
     let mut found: Vec<Peer> = Vec::new();
     for endpoint in &primary.endpoints {
-        // One that does not answer is named below.
+        // An unreachable voter is reported in the next loop.
         if let Ok(peer) = Box::pin(Peer::connect(primary, endpoint)).await
             && found.iter().all(|known| known.id() != peer.id())
         {
@@ -213,8 +213,9 @@ async fn read(peers: &[Peer], are_all: bool) -> Result<(i64, Vec<Member>), Fatal
     Ok((revision, members))
 }
 
-/// As the member that answers has it. No member of the cluster may be older than 3.5: those would
-/// end at the question.
+/// The auth revision of the responding member. No member of the cluster may run etcd 3.4:
+/// AuthStatus goes through the raft log, and versions before 3.4.31 panic when they apply that
+/// entry.
 async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
     let request = etcdpb::AuthStatusRequest {};
     let asked = cluster.send(AUTH_STATUS, &request).await;
@@ -235,7 +236,7 @@ async fn users_digest(member: &Client) -> Result<u64, Fatal> {
     Ok(xxh3_64(format!("{users:?}").as_bytes()))
 }
 
-/// `voters`: how many the cluster has, also those that were not asked.
+/// `voters` is the total number of voters in the cluster, including unreachable ones.
 fn judge(members: &[Member], voters: usize) -> Verdict {
     let holds = |one: &Member| (one.keys, one.digest, one.auth_revision, one.users_digest);
     let groups = members.iter().counts_by(holds);
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn most_voters_are_right() {
+    fn members_that_differ_from_the_majority_are_reported() {
         let (a, b, c) = (member("a", 1, 1), member("b", 1, 1), member("c", 2, 1));
         let d = member("d", 1, 2);
         let off = |ids: &[&str]| Verdict::Off(ids.iter().map(ToString::to_string).collect());

@@ -1,7 +1,10 @@
-//! The commands of a switch-over: their checks, steps and reports. IO.
+//! The commands that move clients to the standby: `promote` (failover), `switch` (planned
+//! switchover), `switch --back` and `drill`. This directory contains their preflight checks, steps
+//! and reports; the command line calls them.
 //!
-//! The standby is written through [`crate::replica`] only. This module does the rest: it recovers
-//! entries from a lost primary, decides whether to go on at all, and advises clients.
+//! All writes to the standby's data go through [`crate::replica`]. This module recovers entries
+//! from a lost primary, freezes a running one, decides whether it is safe to continue, and reports
+//! the impact on clients.
 
 mod abort;
 mod access;

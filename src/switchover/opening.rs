@@ -1,5 +1,6 @@
-//! From a fenced standby to one that clients can use. Each step may be repeated, so the command
-//! that comes next goes on where the last one ended.
+//! Opens a fenced standby for clients: replaces etcd-syncer's user, raises the revision, grants the
+//! leases and attaches their keys. `promote` and `switch` both end with these steps. Each step is
+//! idempotent, so a repeated command resumes an interrupted one.
 
 use super::advice::Advice;
 use super::steps::Steps;
@@ -14,7 +15,7 @@ use crate::text::{Command, Escape as _, message};
 
 #[derive(Debug)]
 pub struct Opened {
-    /// Our user of the promoted cluster, if auth is enabled.
+    /// etcd-syncer's user in the promoted cluster, if auth is enabled.
     pub user: Option<String>,
     pub leases: Attached,
     pub clients: Advice,
@@ -23,19 +24,19 @@ pub struct Opened {
 /// The primary that clients are leaving.
 #[derive(Clone, Copy, Debug)]
 pub struct OutgoingPrimary {
-    /// The last revision that they may have seen there.
+    /// The highest revision that clients may have seen on the primary.
     pub seen: i64,
-    /// True if it is frozen with all that it had, and can take them back: then nothing may be
-    /// missing here.
+    /// True if the primary is frozen with all its data, so that clients can return to it. In that
+    /// case no key may be missing in the standby.
     pub can_go_on: bool,
 }
 
-/// Opens a standby for the clients of `primary`, unless `resting` fails. `user` is the stream's,
-/// if it has a password.
+/// Opens a standby for the clients of `primary`. `resting` is awaited right before the opening, and
+/// fails if the primary accepts writes. `user` is the stream's user, if it logs in with a password.
 ///
 /// # Errors
-/// If the standby refuses, another process goes on with the promotion, or keys are missing that the
-/// primary still has.
+/// If the standby rejects a request, another command takes over the promotion, or keys are missing
+/// that the primary still has.
 pub async fn open<S: Standby + Auth + Leases>(
     promoting: &mut Promoting<S>,
     user: Option<&str>,
@@ -54,10 +55,10 @@ pub async fn open<S: Standby + Auth + Leases>(
     let mut leases = Attached::default();
     let (seen, mut before_opening) = (primary.seen, None);
     let checkpoint = &promoting.record().checkpoint;
-    // Clients have seen no revision that the standby does not have.
+    // `is_whole`: the standby has every revision that clients have seen.
     let (is_aligned, is_whole) = (checkpoint.is_aligned(), checkpoint.revision.0 == seen);
     if promoting.record().step != PromotionStep::Open {
-        // The slow steps come first, as leases run out meanwhile.
+        // The slow steps come before the grants, because a lease's TTL runs from its grant.
         if is_aligned {
             make_up_for_merged(promoting, seen, steps).await?;
         }
@@ -80,7 +81,7 @@ pub async fn open<S: Standby + Auth + Leases>(
         if missing > 0 && primary.can_go_on {
             return Err(ran_out(missing));
         }
-        // Only now: etcd works off a compaction in the background, which slows attaching down.
+        // Compact only now: etcd compacts in the background, which would slow down attaching.
         if let Some(revision) = aloud("compacting", promoting.compact_merged()).await? {
             steps.done(format!(
                 "compacted at revision {revision}, past the merged ones"
@@ -111,7 +112,8 @@ fn replaced(user: &str) -> String {
     format!("removed the stream's user; ours is {user} now")
 }
 
-/// Pads an aligned standby, and writes the keys of its merged revisions again.
+/// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
+/// in merged revisions.
 async fn make_up_for_merged<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
@@ -128,8 +130,8 @@ async fn make_up_for_merged<S: Standby>(
     Ok(())
 }
 
-/// How the promotion affects clients. `is_whole` if they have seen no revision that the standby
-/// does not have.
+/// How the promotion affects clients. `is_whole` is true if the standby has every revision that
+/// clients have seen.
 fn advice(record: &Promotion, is_whole: bool) -> Advice {
     let is_aligned = record.checkpoint.is_aligned();
     let is_merged = record.checkpoint.lacks_history() || record.rewritten_keys > 0;
@@ -141,7 +143,8 @@ fn advice(record: &Promotion, is_whole: bool) -> Advice {
     }
 }
 
-/// Leases run out here while a promotion is interrupted, and do not on a frozen primary.
+/// The error for keys that expired in the standby while a promotion was interrupted. A frozen
+/// primary deletes no keys when leases expire, so it still has them.
 fn ran_out(missing: usize) -> Fatal {
     let missing = counted(missing, "key");
     let message = message![

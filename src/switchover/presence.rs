@@ -1,5 +1,5 @@
-//! Tells running instances that `promote` or `switch` is at work. In a container the command dies
-//! with `run`, so `run` must not exit before the command has. IO.
+//! Signals to running instances that `promote` or `switch` is in progress. In a container the
+//! command is killed when `run` exits, so `run` must wait for the command to finish.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::replica::Signal;
 use crate::replica::standby::Etcd;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// The signal expires by itself, so a command does not wait long to lower it.
+/// A short timeout is enough for lowering the signal, because it also expires by itself.
 const LOWER_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -50,8 +50,8 @@ impl Presence {
     }
 }
 
-/// Logs in again after a failure, as a promotion replaces the user. The command itself reports a
-/// standby that is in trouble.
+/// Renews the signal. Logs in again after a failure, because a promotion replaces the user.
+/// Failures are only logged: the command itself reports an unhealthy standby.
 async fn renew(clusters: &Clusters, connected: &mut Option<Etcd>) {
     let renewing = async {
         let mut standby = match connected.take() {

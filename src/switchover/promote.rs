@@ -1,4 +1,5 @@
-//! `promote`: the primary is lost, and the standby takes its clients.
+//! Implements `etcd-syncer promote`, the failover: recovers what is left of a lost primary, fences
+//! the stream and opens the standby for clients. `switch` reuses the steps that follow the fence.
 
 use futures_util::future::{self, OptionFuture};
 
@@ -23,11 +24,13 @@ use crate::pipeline::freeze;
 use crate::replica::standby::{Auth as _, Etcd, Leases, Standby};
 use crate::replica::{self, Promoting, RAISED_MAX, Shown};
 
-/// Entries that the primary may have had beyond the last known one, or gets until it is frozen.
+/// A margin for entries that the primary may have beyond the last known index, or may add before it
+/// is frozen.
 const INDEX_MARGIN: u64 = 5_000;
-/// Entries that are made while clients wait: in some five seconds.
+/// The most entries that are written to raise the raft index while clients wait: about five
+/// seconds.
 const INDEX_RAISED_MAX: u64 = 50_000;
-/// Revisions that clients may have seen beyond the last known one.
+/// A margin for revisions that clients may have seen beyond the last known revision.
 const UNSEEN_REVISIONS: i64 = 5_000;
 
 const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
@@ -38,14 +41,14 @@ const AUTH_KEPT: &str =
 /// Promotes the standby that [`super::look`] inspected; `show` is called for each finished step.
 ///
 /// # Errors
-/// [`Fatal`]; the same command goes on where this one ended.
+/// [`Fatal`]; running the same command again resumes the promotion.
 pub async fn promote(
     clusters: &Clusters,
     known: &Assessment,
     mut show: impl FnMut(&Done),
 ) -> Result<PromotionReport, Fatal> {
     match Box::pin(promote_alone(clusters, known, Steps::new(&mut show))).await {
-        // A command that takes the stream from us has no record before the next step.
+        // A competing command that took over the stream writes its record only in its next step.
         Err(error) if error.exit == Exit::Fenced => {
             Err(told(clusters).await.unwrap_or_else(|| {
                 let message = format!("somebody else was faster: run this again ({error})");
@@ -56,7 +59,7 @@ pub async fn promote(
     }
 }
 
-/// The error if another command was faster.
+/// The error to report if another command has started or finished a promotion of this standby.
 pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
     let (_, mut standby, _) = clusters.let_in().await.ok()?;
     let (record, _) = clusters.promotion(&mut standby).await.ok()??;
@@ -69,7 +72,8 @@ pub(super) async fn told(clusters: &Clusters) -> Option<Fatal> {
     Some(Fatal::new(Exit::Fenced, message))
 }
 
-/// The same. Only [`told`] knows whether an error means that another command was faster.
+/// Like `promote`, but does not explain errors that a concurrent promotion causes; the caller uses
+/// [`told`] for that.
 pub(super) async fn promote_alone(
     clusters: &Clusters,
     known: &Assessment,
@@ -86,7 +90,7 @@ pub(super) async fn promote_alone(
         }
         None => {
             let taken = Box::pin(take_over(clusters, standby, known, &mut steps)).await;
-            // A promotion that is there already is not ours, and may have ended our user.
+            // An existing record belongs to another command, which may have deleted the user.
             let replica = match taken {
                 Err(error) => return Err(told(clusters).await.unwrap_or(error)),
                 Ok((replica, more)) => {
@@ -124,7 +128,7 @@ pub(super) async fn promote_alone(
 async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
     let member = freeze::member(known.cluster, &clusters.stream, fastrand::u16(..));
     let freezing = async {
-        // Other endpoints may lead anywhere by now; `look` has checked this one's cluster.
+        // Other endpoints may lead to any cluster by now; `look` has verified this one.
         let endpoint = known.primary.furthest().map(|(endpoint, _)| endpoint);
         let denied = || Fatal::new(Exit::Failed, "no member accepts --primary-user");
         let endpoint = endpoint.ok_or_else(denied)?;
@@ -137,7 +141,8 @@ async fn freeze_primary(clusters: &Clusters, known: &Assessment) -> String {
     }
 }
 
-/// Takes the stream when it has all that is left of the primary; how many entries that were.
+/// Recovers what is left of the primary, then takes over the stream. Also returns the number of
+/// recovered entries.
 async fn take_over(
     clusters: &Clusters,
     mut standby: Etcd,
@@ -159,7 +164,7 @@ async fn take_over(
     let draining = Box::pin(drain(clusters, known, steps));
     let brought = aloud("bringing over what is left of the primary", draining).await?;
     let mut replica = Box::pin(take(clusters, standby, steps)).await?;
-    // For a second attempt, when these members may be gone.
+    // Record how far the primary was: its members may be gone at a second attempt.
     let held = replica.checkpoint_mut();
     let surveyed = Revision(known.primary.revision().unwrap_or_default());
     held.backlog = held.backlog.max(held.distance_to(surveyed));
@@ -169,8 +174,9 @@ async fn take_over(
     Ok((replica, brought))
 }
 
-/// Raises the standby's raft index beyond the primary's, if `most` entries are enough: writes
-/// of a client that logged in at a higher index with a password would wait for it.
+/// Raises the standby's raft index beyond the primary's, if that takes at most `most` entries. An
+/// etcd simple token contains the raft index of its login, and a member blocks requests with that
+/// token until it has reached that index.
 pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64) -> String {
     let to = RaftIndex(index.0 + INDEX_MARGIN);
     let raising = async {
@@ -186,7 +192,8 @@ pub(super) async fn raise_index(clusters: &Clusters, index: RaftIndex, most: u64
     }
 }
 
-/// The same, of a standby that can be promoted.
+/// Takes over the stream and loads the ledger. Fails for a half-installed snapshot, unless the
+/// operator accepts the loss.
 pub(super) async fn take(
     clusters: &Clusters,
     standby: Etcd,
@@ -209,7 +216,8 @@ pub(super) async fn take(
     Ok(replica)
 }
 
-/// The worst that clients may see after a promotion, as a backlog may still be merged.
+/// The worst-case impact of a failover on clients. The actual impact is not known yet, because a
+/// backlog may still be merged.
 pub async fn clients_after_loss(clusters: &Clusters, known: &Assessment) -> Result<Advice, Fatal> {
     let held = &known.checkpoint;
     let from = match held.is_aligned() {
@@ -245,18 +253,19 @@ fn left_behind(
     }
 }
 
-/// About the primary's raft index.
+/// An estimate of the primary's last raft index.
 fn last_index(known: &Assessment, held: &Checkpoint) -> RaftIndex {
     let after = |index: u64| RaftIndex(index.saturating_add(held.backlog));
     if !held.is_watched() {
         return after(held.index.0);
     }
-    // A watch's counter leaves out entries. Each revision took one.
+    // The index of a watch source skips entries, but each revision took at least one entry.
     let least = held.index.0.max(held.revision.0.unsigned_abs());
     known.primary.index().unwrap_or(after(least))
 }
 
-/// Opens a standby that is fenced, once it is known that the primary rests.
+/// Opens a fenced standby, provided that `resting` confirms that the primary accepts no writes.
+/// Then runs `--on-open` and builds the report.
 pub(super) async fn finish(
     clusters: &Clusters,
     promoting: &mut Promoting<Etcd>,
@@ -267,14 +276,14 @@ pub(super) async fn finish(
     let checkpoint = &promoting.record().checkpoint;
     let (index, frozen) = (last_index(known, checkpoint), checkpoint.frozen);
     let primary = left_behind(clusters, known, checkpoint);
-    // A client that logged in with a password waits until the raft index is that of its login, so
-    // the index can be raised after the opening. A switchover has raised it while clients wrote.
+    // A client with a password login only waits until the raft index reaches that of its token, so
+    // the index can be raised after the opening. A switchover has raised it before the freeze.
     let mut raising = frozen
         .is_none()
         .then(|| raise_index(clusters, index, INDEX_RAISED_MAX));
     let has_auth = promoting.standby().is_auth_enabled().await?;
     let wants_auth = promoting.state().auth().is_enabled();
-    // Without a login nothing can follow the enabling of auth, which must not wait for this.
+    // Raise it now if auth is about to be enabled: without a login, that would fail afterwards.
     if let Some(raising) = raising.take_if(|_| wants_auth && !has_auth) {
         steps.done(aloud("raising the raft index", raising).await);
     }

@@ -1,5 +1,5 @@
-//! The steps before a primary is frozen: checks that it is ready and that the standby follows, and
-//! all the work that can be done while clients write. IO.
+//! The steps of `switch` before the freeze: checks that the primary can be frozen, waits until the
+//! standby follows closely, and does all the slow work while clients can still write.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,42 +22,45 @@ use crate::replica::standby::{Etcd, Standby as _};
 use crate::replica::{Kept, Watermark, leases_of, shortfall};
 use crate::text::{Command, Side, message};
 
-/// How far a standby may lag when the primary is frozen, and how long it has to get there.
+/// The maximum lag of the standby at the freeze. `CLOSE_WITHIN` is the time allowed to get there.
 const CLOSE: Duration = Duration::from_secs(2);
-/// While it is further behind than this and catches up fast, the freeze waits, so clients need not.
+/// While the lag is above this and still falling fast, the freeze is delayed to shorten the
+/// downtime.
 const CLOSEST: Duration = Duration::from_millis(100);
 const CLOSE_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Revisions that are made while the primary is frozen: in a second or two.
+/// The most padding revisions that may be left to write during the freeze: one or two seconds.
 const OWED_MAX: i64 = 5_000;
-/// The limits for a standby that comes no closer: clients then wait for some ten seconds.
+/// The looser limits for a standby that stops catching up. Clients then wait about ten seconds.
 const BEHIND_LIMIT: Duration = Duration::from_secs(5);
 const OWED_LIMIT: i64 = 50_000;
-/// An aligned standby merges if it lacks more revisions than this, and no fewer than at the
-/// comparison before, or still does after that time.
+/// An aligned standby starts merging if it is more than this many revisions behind, and the gap has
+/// not shrunk since the previous comparison or persists after `EXACT_WITHIN`.
 const GAP_MIN: i64 = 500;
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
 const EXACT_WITHIN: Duration = Duration::from_secs(45);
 /// Allowance for client writes to the primary between the preparation and the freeze.
 const MARGIN: i64 = 20_000;
-/// When half of that may be written, it is prepared again. A primary can be too fast for that.
+/// The preparation is repeated if the primary wrote more entries than this (half of `MARGIN`) in
+/// the meantime. A busy primary may always do so, hence the limit `PREPARED_MAX`.
 const FRESH_ENTRIES: u64 = 10_000;
 const PREPARED_MAX: usize = 3;
-/// The same for its raft index: some 10,000 entries a second are made.
+/// The most entries that are written to raise the raft index, at about 10,000 entries per second.
 pub(super) const INDEX_RAISED_MAX: u64 = 500_000;
-/// More revisions than this would take longer than ten minutes.
+/// Raising the revision by more than this would take longer than ten minutes.
 const RAISED_MAX: i64 = 2_000_000;
 
-/// How the standby gets close enough to the primary for a switch-over.
+/// How the standby catches up with the primary before a switchover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Course {
-    /// As it follows anyway.
+    /// By normal replication, without forcing revisions to be merged.
     Exact,
-    /// By merging revisions, as the primary makes them faster than it takes them one by one.
+    /// By merging revisions, because the primary creates them faster than the standby can replay
+    /// them one by one.
     Merging,
 }
 
-/// Makes sure that the primary can be frozen, and that the standby follows it.
+/// Verifies that the primary can be frozen and that the standby follows it.
 pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<Course, Fatal> {
     if known.promotion.is_some() {
         return Ok(Course::Exact);
@@ -70,7 +73,7 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
         let message = message![error, "; --primary-user must have role root to freeze it"];
         Fatal::new(error.exit, message)
     })?;
-    // The checkpoint was read earlier, so only a restore leaves the primary behind it.
+    // The checkpoint was read first, so the primary can be behind it only after a restore.
     let about = primary.about().await;
     let about = about.map_err(|failure| primary.fatal("read", &failure))?;
     if about.revision < known.checkpoint.revision.0 {
@@ -94,9 +97,8 @@ pub async fn ready_to_switch(clusters: &Clusters, known: &Assessment) -> Result<
     Ok(course)
 }
 
-/// Waits until the standby receives the primary's writes within a moment: the primary is not frozen
-/// for longer than that. Ends early if only merged revisions can get it there, unless `course`
-/// allows them.
+/// Waits until the standby's lag is short, because the primary stays frozen for that long. If
+/// `course` is `Exact` and only merging can close the gap, returns `Merging` early.
 async fn wait_for_standby(
     clusters: &Clusters,
     primary: &Cluster,
@@ -120,7 +122,7 @@ async fn wait_for_standby(
     }
 }
 
-/// Returns once the standby is written, and will not catch up in time at that pace.
+/// Returns once the standby is making progress, but too slowly to catch up in time.
 async fn falls_behind(
     clusters: &Clusters,
     primary: &Cluster,
@@ -150,7 +152,7 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
     let mut behind_before = 2 * CLOSE;
     loop {
         let asked = Instant::now();
-        // The question is itself a log entry, so it marks the point that the standby must reach.
+        // The alarm query is itself a log entry, so it marks the point that the standby must reach.
         let question = question::member(fastrand::u32(..));
         check_alarms(&primary.alarms_asked_as(question).await?)?;
         let goal = match watched::is_watched(&mut standby, &clusters.stream).await? {
@@ -164,14 +166,14 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
         let behind = asked.elapsed();
         let (checkpoint, _) = clusters.checkpoint(&mut standby).await?;
         let behind_by = checkpoint.revision.0 - standby.about().await?.revision;
-        // Clients would wait until an aligned standby has made these revisions.
+        // Clients would have to wait until an aligned standby has written these padding revisions.
         let owed = if checkpoint.is_aligned() {
             behind_by
         } else {
             0
         };
         let is_late = began.elapsed() > CLOSE_WITHIN;
-        // Waiting helps no more. A frozen primary lets the standby catch up.
+        // Waiting longer does not help. The standby catches up once the primary is frozen.
         let is_closest = is_late || owed > OWED_MAX && owed >= owed_before;
         let (behind_max, owed_max) = match is_closest {
             true => (BEHIND_LIMIT, OWED_LIMIT),
@@ -198,7 +200,7 @@ async fn until_close(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal
     }
 }
 
-/// The same, by merging revisions if it must be.
+/// Like `wait_for_standby`, but switches `course` to merging if necessary, and waits again.
 async fn bring_close(
     clusters: &Clusters,
     primary: &Cluster,
@@ -213,7 +215,7 @@ async fn bring_close(
     }
 }
 
-/// How a switch-over would affect clients now, and which users could not log in.
+/// How a switchover would affect clients now, and which users could not log in.
 pub async fn clients(
     clusters: &Clusters,
     course: Course,
@@ -227,8 +229,8 @@ pub async fn clients(
     Ok((advice, found.locked_out))
 }
 
-/// Does the slow work that disturbs no client, and ends with a standby that follows closely.
-/// Returns how far the standby is known to have no stray writes.
+/// Does the slow work that does not disturb clients, and returns with the standby following
+/// closely. The result is the point up to which the standby is verified to have no stray writes.
 pub(super) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,
@@ -241,7 +243,7 @@ pub(super) async fn prepare(
     for _ in 0..PREPARED_MAX {
         let began_at = primary.index().await?;
         Box::pin(prepare_at(clusters, began_at, primary, kept, steps)).await?;
-        // A merging instance leaves the repair to us, after the fence.
+        // A merging instance does not repair stray writes; this command does so after the fence.
         if course == Course::Exact {
             let waiting = Box::pin(strays::wait_for_repair(clusters));
             verified = aloud("checking for stray writes", waiting).await?;
@@ -285,7 +287,7 @@ async fn prepare_at(
     Ok(())
 }
 
-/// Raises the revision of a standby that does not have the primary's.
+/// Raises the revision of an unaligned standby beyond the primary's.
 async fn raise_revision(
     clusters: &Clusters,
     primary: &Cluster,
@@ -306,7 +308,7 @@ async fn raise_revision(
     Ok(Some(format!("raised the standby's revision to {raised}")))
 }
 
-/// A primary that has an alarm cannot be frozen.
+/// Fails if the primary has an alarm, because it cannot be frozen then.
 fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
     let Some((member, alarm)) = alarms.first() else {
         return Ok(());
@@ -332,7 +334,7 @@ mod tests {
     use crate::etcd::ids::ClusterId;
 
     #[test]
-    fn nobody_is_told_to_clear_the_alarms_of_a_switch_over() {
+    fn error_never_suggests_clearing_the_alarms_of_a_switchover() {
         let freezing = (freeze::member(ClusterId(1), "s", 1), AlarmType::Nospace);
         let full = (MemberId(7), AlarmType::Nospace);
         assert!(check_alarms(&[]).is_ok());

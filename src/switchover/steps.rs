@@ -1,4 +1,5 @@
-//! The finished steps of a command, and how long each took.
+//! Records the finished steps of a command with their durations, for progress output and the
+//! report.
 
 use std::time::Instant;
 
@@ -8,7 +9,7 @@ pub struct Done {
     pub seconds: f64,
 }
 
-/// Notes steps with their times.
+/// Collects finished steps and times each one from the end of the previous step.
 pub struct Steps<'a> {
     since: Instant,
     done: Vec<Done>,
@@ -16,7 +17,7 @@ pub struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// From now on; `show` hears each step that is done.
+    /// Starts timing the first step. `show` is called for each finished step.
     #[must_use]
     pub fn new(show: &'a mut dyn FnMut(&Done)) -> Self {
         Self {

@@ -1,4 +1,5 @@
-//! Lets a running syncer write all that it holds of a lost primary, before a promotion. IO.
+//! Waits until a running instance has written everything that it received from a lost primary.
+//! `promote` calls this before it takes over the stream.
 
 use std::time::{Duration, Instant};
 
@@ -9,19 +10,22 @@ use crate::exit::{Exit, Fatal};
 use crate::replica::Signal;
 use crate::replica::standby::Etcd;
 
-/// A checkpoint that does not move for so long has all that a running process holds.
+/// A checkpoint that has not changed for this long includes everything that the instance buffered.
 const STILL: Duration = Duration::from_secs(1);
-/// And for so many looks: a standby that is slow for us is slow for its answer, too.
+/// The checkpoint must also be unchanged for this many polls: a standby that is slow for this
+/// command also delays the instance's signal.
 const QUIET_LOOKS: u32 = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A stream that moves for so long has a living primary, unless that is known to be lost.
+/// A checkpoint that keeps changing for this long indicates a running primary, unless the primary
+/// is known to be lost.
 const MOVES_MAX: Duration = Duration::from_secs(10);
-/// How long the checkpoint of a syncer that has more to write may stand still.
+/// How long the checkpoint may stay unchanged while the instance signals that it has more to write.
 const BUSY_MAX: Duration = Duration::from_secs(60);
-/// The backlog of a lost primary is written within this time.
+/// The time limit for writing the backlog of a lost primary.
 const HELD_MAX: Duration = Duration::from_secs(600);
 
-/// Has the syncer hurry, and waits until the checkpoint stands still; its index then.
+/// Asks the instance to merge its backlog, and waits until the checkpoint stops changing. Returns
+/// the checkpoint's index.
 pub(super) async fn wait(
     standby: &mut Etcd,
     stream: &str,
@@ -63,7 +67,7 @@ pub(super) async fn wait(
     }
 }
 
-/// True if a running syncer is finishing the snapshot that is half installed, or has just done so.
+/// True if a running instance is finishing the half-installed snapshot, or has just finished it.
 pub(super) async fn is_being_completed(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
     let started = Instant::now();
     while started.elapsed() < 2 * STILL {
@@ -75,8 +79,8 @@ pub(super) async fn is_being_completed(standby: &mut Etcd, stream: &str) -> Resu
     Ok(false)
 }
 
-/// Asks the syncer to merge its backlog; true if it answers that it has more to write. A failure
-/// does not end a promotion: the caller asks again.
+/// Asks the instance to merge its backlog. Returns true if the instance signals that it has more to
+/// write. A failure does not abort a promotion, because the caller polls again.
 pub(super) async fn hurry(standby: &mut Etcd, stream: &str) -> bool {
     let asking = async {
         Signal::Hurry.raise(standby, stream).await?;

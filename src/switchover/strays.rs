@@ -1,9 +1,10 @@
-//! Keeps `switch` and `promote` from silently opening a standby that other clients wrote to. IO.
+//! Keeps `switch` and `promote` from silently opening a standby that has stray writes: changes that
+//! other clients made to replicated keys.
 //!
 //! ```text
 //! before the freeze   switch waits until the running instance has repaired them
-//! after the fence     the command repairs what came since, or what no instance has seen
-//! after the opening   it names what came during the promotion
+//! after the fence     the command repairs later ones, and any that no instance has seen
+//! after the opening   the command lists those made during the promotion
 //! ```
 
 use std::time::{Duration, Instant};
@@ -20,7 +21,8 @@ use crate::text::{Command, message};
 
 const REPAIRED_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Clients are at the standby by then, and the command has steps left.
+/// The timeout for listing late stray writes. It is short because the standby is already open and
+/// the command has steps left.
 const NAMED_WITHIN: Duration = Duration::from_secs(3);
 
 async fn unverified(
@@ -33,8 +35,8 @@ async fn unverified(
     Ok((Sample::of(keys.iter()), until))
 }
 
-/// Waits until the running instance has repaired all stray writes, and returns how far the standby
-/// is verified.
+/// Waits until the running instance has repaired all stray writes, and returns the point up to
+/// which the standby is verified.
 pub(super) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Watermark>, Fatal> {
     let ((mut standby, _), began) = (clusters.standby().await?, Instant::now());
     loop {
@@ -68,10 +70,10 @@ pub(super) async fn caveat(clusters: &Clusters) -> Result<Option<String>, Fatal>
     })
 }
 
-/// Saves and repairs the stray writes in a fenced standby, and names the keys in the steps.
+/// Saves and repairs the stray writes in a fenced standby, and lists the keys in `steps`.
 ///
 /// # Errors
-/// If some are left while the frozen primary can still take its clients back.
+/// If some remain unrepaired while clients can still return to the frozen primary.
 pub(super) async fn repair(
     clusters: &Clusters,
     known: &Assessment,
@@ -79,7 +81,7 @@ pub(super) async fn repair(
     since: Option<Watermark>,
     steps: &mut Steps<'_>,
 ) -> Result<(), Fatal> {
-    // Each request to a lost primary would cost its timeout.
+    // Skip a lost primary, where each request would wait for its timeout.
     let primary = clusters.primary.as_ref();
     let primary = primary.filter(|_| known.primary.has_quorum());
     let primary = primary.map(|it| Members::new(it.endpoints.clone(), &it.session));
@@ -109,7 +111,8 @@ pub(super) async fn repair(
     Ok(())
 }
 
-/// The same for a caller that cannot abort the promotion itself.
+/// Like `repair`, for a caller that cannot abort the promotion itself: the error lists the
+/// operator's choices.
 pub(super) async fn repair_or_explain(
     clusters: &Clusters,
     known: &Assessment,
@@ -128,7 +131,8 @@ pub(super) async fn repair_or_explain(
     })
 }
 
-/// The step about writes that came between the repair and `until`, right before the opening.
+/// The step that reports stray writes made between the repair and `until`, which was read right
+/// before the opening.
 pub(super) async fn late_step<S: Standby>(
     promoting: &mut Promoting<S>,
     until: &Reading,

@@ -1,4 +1,5 @@
-//! How commands access a stream that another process writes, or that they write briefly. IO.
+//! Stream helpers for `check`, `promote` and `switch`: read the checkpoint, wait until a running
+//! instance reaches a position, and build the options for writing to the stream briefly.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,13 +14,13 @@ use crate::pipeline::{HistoryPolicy, question, reserved};
 use crate::replica::standby::{Etcd, Leases as _, Standby as _};
 use crate::replica::{self, Revisions};
 
-/// How long a standby may stand still before it is where the primary was.
+/// How long the checkpoint may stay unchanged before the standby has reached the goal.
 const STILL_MAX: Duration = Duration::from_secs(10);
-/// How long it may take if it moves.
+/// The time limit for reaching the goal while the checkpoint keeps changing.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// The checkpoint of a stream that exists, and its revision.
+/// Reads the checkpoint of an existing stream, and the mod revision of its key.
 pub(super) async fn checkpoint(
     standby: &mut Etcd,
     stream: &str,
@@ -34,17 +35,18 @@ pub(super) async fn checkpoint(
     Ok((checkpoint, stored.mod_revision))
 }
 
-/// A place in the primary's history that the standby is to reach.
+/// A position in the primary's history that the standby must reach.
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
-    /// The entries up to this index, or the answer to a question among them: then the standby lacks
-    /// only entries without a revision.
+    /// Reached when the checkpoint is at this index, or when the instance has acknowledged the
+    /// liveness probe with this member id. In the second case, the standby is missing only entries
+    /// without a revision.
     Entry(MemberId, RaftIndex),
     Revision(Revision),
 }
 
 impl Goal {
-    /// The primary's revision now.
+    /// The primary's current revision.
     pub(super) async fn revision_of(primary: &Cluster) -> Result<Self, Fatal> {
         let about = primary
             .about()
@@ -75,7 +77,7 @@ pub(super) async fn follows(
         if is_reached {
             return Ok(None);
         }
-        // While a snapshot is installed, the index stays, and the checkpoint is written.
+        // During a snapshot installation the index is constant, but the checkpoint is rewritten.
         if revision > written.0 {
             written = (revision, Instant::now());
         }
@@ -107,7 +109,8 @@ fn late(checkpoint: &Checkpoint, goal: Goal) -> String {
     }
 }
 
-/// The same scope and revisions as before, in batches of the default size.
+/// Options for writing to an existing stream, with its scope and revision numbering unchanged and
+/// the default batch size.
 pub(super) fn options(
     standby: &Client,
     stream: &str,

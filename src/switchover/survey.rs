@@ -1,6 +1,7 @@
-//! Queries the members of a primary that still answer on their client URLs.
+//! Queries each member of the primary at its client URL for its status, quorum and freeze. The
+//! commands use this to find out whether a primary is lost, frozen or accepting writes.
 //!
-//! A member without a quorum answers `Status` at once, and no linearizable read.
+//! A member without a quorum responds to `Status` at once, but serves no linearizable read.
 //!
 //! # Source
 //! etcd `server/etcdserver/v3_server.go` Range: `linearizableReadNotify` comes before the check of
@@ -19,14 +20,14 @@ use crate::exit::{Exit, Fatal};
 use crate::ledger::checkpoint::Checkpoint;
 use crate::pipeline::freeze;
 
-/// How long a member may take. A linearizable read without a quorum takes longer.
+/// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct SurveyAnswer {
-    /// None if it does not let us in.
+    /// `None` if the member refuses the login.
     pub status: Option<Status>,
-    /// True if a majority answered through it.
+    /// True if a linearizable read through this member reached a quorum.
     pub has_quorum: bool,
 }
 
@@ -38,7 +39,7 @@ pub struct Status {
     pub revision: i64,
     pub version: String,
     pub database_bytes: i64,
-    /// Whose alarms keep the primary from taking writes, as after a switch-over.
+    /// The member ids whose alarms make the primary reject writes, as after a switchover.
     pub frozen_by: Vec<MemberId>,
 }
 
@@ -47,8 +48,9 @@ impl Status {
         held.is_other_history(self.index, Revision(self.revision))
     }
 
-    /// Entries that the member has after a checkpoint; none if it is behind, or of another history.
-    /// For a watch only those with a revision can be counted.
+    /// The number of entries that the member has beyond a checkpoint. `None` if the member is
+    /// behind or has a different history. For a watch source, only entries with a revision can be
+    /// counted.
     pub(super) fn ahead_of(&self, held: &Checkpoint) -> Option<u64> {
         match held.is_watched() {
             _ if self.is_of_other_history(held) => None,
@@ -59,7 +61,7 @@ impl Status {
 }
 
 impl SurveyAnswer {
-    /// True if an alarm keeps the primary from taking writes.
+    /// True if an alarm makes the primary reject writes.
     #[must_use]
     pub fn is_frozen(&self) -> bool {
         let status = self.status.as_ref();
@@ -67,14 +69,14 @@ impl SurveyAnswer {
     }
 }
 
-/// Each endpoint that was asked, with its answer or error.
+/// Each queried endpoint, with its response or error.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Survey {
     pub members: Vec<(String, Result<SurveyAnswer, String>)>,
 }
 
 impl Survey {
-    /// Asks all endpoints at the same time.
+    /// Queries all endpoints concurrently.
     pub async fn ask(primary: Option<&Client>) -> Self {
         let Some(primary) = primary else {
             return Self::default();
@@ -89,12 +91,13 @@ impl Survey {
         members.filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
-    /// The statuses of the members that let us in.
+    /// The statuses of the members that accepted the login.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.answers().filter_map(|answer| answer.status.as_ref())
     }
 
-    /// False if no member responded, which a network partition explains as well as a loss.
+    /// False if no member responded. The cause may be a network partition as well as a lost
+    /// primary.
     #[must_use]
     pub fn has_response(&self) -> bool {
         self.answers().next().is_some()
@@ -111,27 +114,27 @@ impl Survey {
         answers.any(|answer| answer.has_quorum && !answer.is_frozen())
     }
 
-    /// True if the member that knows the most still has the alarms of this freeze.
+    /// True if the member with the highest commit index still has the alarms of this freeze.
     #[must_use]
     pub fn is_frozen_by(&self, member: MemberId) -> bool {
         let furthest = self.furthest();
         furthest.is_some_and(|(_, status)| status.frozen_by.contains(&member))
     }
 
-    /// True if it is frozen for another standby than the one that this stream writes.
+    /// True if the primary is frozen for a different standby or stream.
     #[must_use]
     pub fn is_frozen_for_another(&self, standby: ClusterId, stream: &str) -> bool {
         let mut members = self.statuses().flat_map(|status| &status.frozen_by);
         members.any(|by| freeze::is_member(*by) && !freeze::is_for(*by, standby, stream))
     }
 
-    /// The highest commit index that a member knows.
+    /// The highest commit index that any member reports.
     #[must_use]
     pub fn index(&self) -> Option<RaftIndex> {
         self.statuses().map(|status| status.index).max()
     }
 
-    /// The member that knows of the most committed entries.
+    /// The endpoint and status of the member with the highest commit index.
     #[must_use]
     pub fn furthest(&self) -> Option<(&str, &Status)> {
         let members = self.members.iter().filter_map(|(endpoint, answer)| {
@@ -141,15 +144,15 @@ impl Survey {
         members.max_by_key(|(_, status)| status.index)
     }
 
-    /// The highest revision that a member has.
+    /// The highest revision that any member reports.
     #[must_use]
     pub fn revision(&self) -> Option<i64> {
         self.statuses().map(|status| status.revision).max()
     }
 }
 
-/// Fails if an endpoint belongs to another cluster than the others, or than the stream's primary.
-/// Those that do not answer do not count.
+/// Fails unless all endpoints belong to one cluster, and to `expected` if that is set. Unreachable
+/// endpoints are ignored.
 pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Result<(), Fatal> {
     let members = Members::new(primary.endpoints.clone(), &primary.session);
     let mut first = expected;
@@ -172,14 +175,14 @@ pub async fn must_be_one(primary: &Client, expected: Option<ClusterId>) -> Resul
     Ok(())
 }
 
-/// Puts the endpoints last that do not answer, as each request goes to the first one that does.
+/// Moves unresponsive endpoints to the end, because requests try the endpoints in order.
 pub(super) async fn sort_endpoints(cluster: &mut Client) {
     let mut members = ask_all(cluster, PATIENCE).await;
     members.sort_by_key(|(_, answer)| answer.is_err());
     cluster.endpoints = members.into_iter().map(|(endpoint, _)| endpoint).collect();
 }
 
-/// Asks all endpoints at the same time, and waits so long for each.
+/// Queries all endpoints concurrently, with `patience` as the timeout for each.
 async fn ask_all(
     cluster: &Client,
     patience: Duration,
@@ -196,14 +199,14 @@ async fn ask_all(
 }
 
 async fn ask(member: &Cluster) -> Result<SurveyAnswer, String> {
-    // At the same time: without a quorum a login takes all its patience, and so does a read.
+    // Run both concurrently: without a quorum, the login and the read each block until the timeout.
     let has_quorum = async { Ok(has_quorum(member).await) };
     let asking = future::try_join(status(member), has_quorum);
     let (status, has_quorum) = asking.await?;
     Ok(SurveyAnswer { status, has_quorum })
 }
 
-/// The member's status; None if it does not let us in.
+/// The member's status, or `None` if the member refuses the login.
 async fn status(member: &Cluster) -> Result<Option<Status>, String> {
     let silent = |failure: Failure| format!("does not answer: {}", failure.reason());
     let connection = member.link().await.map_err(silent)?;
@@ -216,7 +219,7 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
         .as_ref()
         .is_err_and(|failure| failure.wants_login() || failure.is_denied())
     {
-        // Without a quorum there is no login.
+        // A password login needs a quorum.
         if !member.session().is_somebody() || member.log_in(&connection).await.is_err() {
             return Ok(None);
         }
@@ -237,7 +240,7 @@ async fn status(member: &Cluster) -> Result<Option<Status>, String> {
     }))
 }
 
-/// A member's status lists the alarms among its errors.
+/// etcd lists the active alarms in the `errors` field of a status response.
 fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
     let alarms: Vec<_> = errors.iter().filter_map(|error| alarm_of(error)).collect();
     stopped_by(&alarms, can_thaw(version))
@@ -251,7 +254,7 @@ async fn has_quorum(member: &Cluster) -> bool {
     let read = client.get("\0", Some(GetOptions::new().with_count_only()));
     match member.attempt(read).await {
         Ok(_) => true,
-        // Members ask the majority first, and look at who is asking afterwards.
+        // etcd confirms the quorum before it checks permissions, so an auth error proves a quorum.
         Err(failure) => failure.wants_login() || failure.is_denied(),
     }
 }
@@ -306,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knows_the_most_says_if_a_freeze_lasts() {
+    fn member_with_highest_index_decides_whether_primary_is_frozen() {
         let [ours, other] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
         let by = |members: &[_]| {
             let members = members.to_vec();

@@ -1,12 +1,14 @@
-//! `switch`: a living primary is frozen, and the standby takes its clients with nothing lost.
+//! Implements `etcd-syncer switch`, the planned switchover: freezes a healthy primary and opens the
+//! standby for its clients, without losing a write.
 //!
 //! ```text
-//! leases granted, revision raised   while clients write
-//! freeze --> the standby has all --> fence --> open   clients wait
+//! grant leases, raise the revision                       clients still write
+//! freeze --> standby catches up --> fence --> open       clients wait
 //! ```
 //!
-//! Each run freezes the primary by alarms of its own, and clears no others. So one that fails can
-//! always clear them: a primary that another run has frozen, too, stays so.
+//! Each run freezes the primary with alarms under its own member id, and clears only those. A
+//! failed run can therefore clear its alarms safely: a primary that another run has also frozen
+//! stays frozen.
 
 use std::time::{Duration, Instant};
 
@@ -29,26 +31,27 @@ use crate::replica::standby::{Etcd, Failure, Leases as _};
 use crate::replica::{Kept, Replica, Watermark};
 use crate::text::{Command, Message, Side, message};
 
-/// How long the primary stays frozen for a standby that does not have its last entries.
+/// How long the primary stays frozen while the standby is missing its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
-/// The same for one that cannot be taken over. Ten million keys are loaded by then.
+/// How long the primary stays frozen until the stream is taken over. This is enough to load a
+/// ledger of ten million keys.
 const TAKEN_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Why a primary stays frozen after we tried to thaw it.
+/// What still keeps the primary frozen after an attempt to clear this run's alarms.
 enum Left {
     Nothing,
-    /// Another switch-over to this standby, or to another one.
+    /// Another switchover, to this or another standby, has its own alarms.
     Frozen,
-    /// Clients may be at the standby.
+    /// A promotion has started, so clients may already use the standby.
     Promotion,
 }
 
-/// Moves clients from the primary to the standby. Without an error the primary stays frozen.
+/// Moves clients from the primary to the standby. On success the primary stays frozen.
 ///
 /// # Errors
-/// [`Fatal`]. Before the standby is fenced the primary goes on as if nothing had happened;
-/// after that the same command goes on, or [`super::call_off`] takes it back.
+/// [`Fatal`]. After an error before the standby is fenced, the primary is unfrozen. After a later
+/// error, running the same command again resumes the switchover, or [`super::call_off`] aborts it.
 pub async fn switch(
     clusters: &Clusters,
     known: &Assessment,
@@ -62,7 +65,7 @@ pub async fn switch(
         }
         done => done?,
     };
-    // Between the preparation and the freeze clients may have written more than was expected.
+    // Clients may have written more than expected between the preparation and the freeze.
     let mut steps = Steps::new(&mut show);
     let index = RaftIndex(report.index);
     steps.done(raise_index(clusters, index, INDEX_RAISED_MAX).await);
@@ -110,14 +113,15 @@ async fn switch_alone(
     let prepared = (kept, verified, steps);
     let opening = freeze_and_open(clusters, &primary, &before, known, last_poll, prepared);
     let mut report = Box::pin(opening).await?;
-    // The standby is open while the hook runs.
+    // The hook's time is not downtime: the standby is already open.
     let hook = report.on_open.as_ref().map_or(0.0, |hook| hook.seconds);
     let seconds = began.elapsed().as_secs_f64() - hook;
     report.seconds_without_writes = before.is_empty().then_some(seconds);
     Ok(report)
 }
 
-/// The part that clients wait for. The primary may be frozen for these members already.
+/// The part of the switchover during which clients cannot write. `before` lists the member ids of
+/// earlier freezes that are still active.
 async fn freeze_and_open(
     clusters: &Clusters,
     primary: &Cluster,
@@ -136,7 +140,7 @@ async fn freeze_and_open(
         Ok(replica) => replica,
         Err(error) => return Err(Box::pin(thawed(clusters, own, &error)).await),
     };
-    // From now on another run may go on with the promotion, and rely on our alarms.
+    // From here on, another run may resume the promotion and rely on this run's alarms.
     let fencing = tokio::time::timeout(FROZEN_MAX, Box::pin(replica.fence())).await;
     let fenced = fencing.map_err(|_| stays_frozen(no_answer(FROZEN_MAX)))?;
     let mut promoting = fenced.map_err(stays_frozen)?;
@@ -166,8 +170,8 @@ async fn freeze_and_open(
     finishing.await.map_err(stays_frozen)
 }
 
-/// Ends writes on the primary by alarms for `own`, waits until the standby has all of them, and
-/// takes the stream over.
+/// Freezes the primary with alarms for `own`, waits until the standby has every write, and takes
+/// over the stream.
 async fn freeze(
     clusters: &Clusters,
     primary: &Cluster,
@@ -217,8 +221,8 @@ async fn freeze(
     }
 }
 
-/// Clears our own alarms after an error, unless another run promotes the standby, and reports the
-/// result.
+/// Clears this run's alarms after an error, unless another run is promoting the standby. Returns
+/// the error, extended with the resulting state of the primary.
 async fn thawed(clusters: &Clusters, own: MemberId, error: &Fatal) -> Fatal {
     let abort = Command::syncer("switch --abort");
     let now = match Box::pin(thaw_own(clusters, own)).await {
@@ -250,7 +254,7 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
     };
     let thaw = match begin_thaw(clusters).await {
         Ok(thaw) => thaw,
-        // It cannot be promoted now, and the primary is not to wait for it.
+        // An unreachable standby cannot be promoted now, and must not keep the primary frozen.
         Err(Failure::Unknown(_) | Failure::NotApplied(_)) => return clearing.await,
         Err(failure) => return Err(failure.into()),
     };
@@ -264,13 +268,13 @@ async fn thaw_own(clusters: &Clusters, own: MemberId) -> Result<Left, Fatal> {
     Box::pin(thaw.finish(looking)).await
 }
 
-/// True if the standby's last entry is the one that froze the primary, for one of these members.
+/// True if the standby's last entry is the one that froze the primary, for one of these member ids.
 fn is_last(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
     let held = checkpoint.frozen;
     held.is_some_and(|member| frozen_by.contains(&member))
 }
 
-/// Why the standby has not come to the end of a frozen primary.
+/// Explains why the standby has not received the last entries of the frozen primary.
 async fn why_late(primary: &Cluster, standby: &mut Etcd, own: MemberId) -> Message {
     if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
         return message![
@@ -293,7 +297,7 @@ fn no_answer(within: Duration) -> Fatal {
     Fatal::new(Exit::StandbyRefuses, message)
 }
 
-/// An error once the standby may be fenced.
+/// Extends an error that occurred when the standby may already be fenced.
 fn stays_frozen(error: impl Into<Fatal>) -> Fatal {
     error.into().followed_by(message![
         "; THE PRIMARY STAYS FROZEN: run the same command again, or take it back with ",

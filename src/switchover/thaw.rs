@@ -1,12 +1,13 @@
-//! Clients write to one cluster only: a command that thaws the primary, and one that
-//! opens the standby, find each other. IO.
+//! Mutual exclusion between a command that thaws (unfreezes) the primary and a command that opens
+//! the standby, so that clients can never write to both clusters.
 //!
 //! ```text
-//! thaw:  grant a lease in the standby --> is it fenced? --> clear the alarms --> end the lease
-//! open:  fence the standby --> is there such a lease? --> does the primary rest? --> open
+//! thaw:  grant a lease in the standby --> not fenced? --> clear the alarms --> revoke the lease
+//! open:  fence the standby --> no such lease? --> primary accepts no writes? --> open
 //! ```
 //!
-//! Each writes first and looks for the other then, so that of two that meet one sees it at least.
+//! Each command writes its own marker before it checks for the other's, so at least one of two
+//! concurrent commands sees the other.
 
 use std::time::Duration;
 
@@ -20,24 +21,24 @@ use crate::replica::lock::thaw_of;
 use crate::replica::standby::{Etcd, Failure, Leases as _, Standby as _};
 use crate::text::{Command, message};
 
-/// How long the lease outlives a process that ended in between, in seconds.
+/// The lease's TTL in seconds, which is how long it outlives a command that crashed.
 const TTL: u32 = 10;
 /// How much of the TTL must be left when the last request is sent.
 const MARGIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long a standby that was just fenced may fail to answer: its leader may have changed.
+/// How long requests to a newly fenced standby are retried: its leader may have changed.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// As long as it lasts, no command opens the standby.
+/// The lock for unfreezing the primary. While it is held, no command opens the standby.
 pub(super) struct Thawing {
     standby: Etcd,
-    /// None if the standby is full: it cannot be fenced then.
+    /// `None` if the standby is out of space, in which case it cannot be fenced either.
     lease: Option<LeaseId>,
     until: Instant,
 }
 
-/// Keeps others from opening the standby, unless it is fenced already: that is to be looked at
-/// next.
+/// Acquires the lock that keeps other commands from opening the standby. The caller must then check
+/// whether the standby is already fenced.
 pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let lease = thaw_of(&clusters.stream);
@@ -61,7 +62,8 @@ pub(super) async fn begin_thaw(clusters: &Clusters) -> Result<Thawing, Failure> 
     }
 }
 
-/// Waits until no command thaws the primary that may not have seen that the standby is fenced.
+/// Waits until no command holds the lock. A holder may have missed that the standby is fenced, and
+/// may be unfreezing the primary.
 pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let (mut standby, _) = clusters.standby().await?;
     let patience = Instant::now() + ANSWERS_WITHIN;
@@ -78,8 +80,9 @@ pub(super) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     }
 }
 
-/// Fails if the primary takes writes, as it may do again since it was asked. It is asked at
-/// once, in case that members hang for some seconds.
+/// Fails if the primary accepts writes, which may have changed since the preflight checks. The
+/// query starts immediately in the background, because members may hang for several seconds.
+/// Without `is_asked`, the check always passes.
 pub(super) fn must_rest(
     clusters: &Clusters,
     is_asked: bool,
@@ -106,7 +109,7 @@ fn takes_writes() -> Fatal {
 }
 
 impl Thawing {
-    /// Does it, unless that takes too long, and lets others go on.
+    /// Runs `thawing` with a deadline shortly before the lease expires, then releases the lock.
     pub(super) async fn finish<T>(
         mut self,
         thawing: impl Future<Output = Result<T, Fatal>>,

@@ -1,7 +1,8 @@
-//! The steps of the verbs that differ for a stream whose source is a watch. IO.
+//! The steps of `check`, `promote` and `switch` that differ when the stream's source is a watch.
 //!
-//! A watch sees neither a question nor a freeze, as they make no revision. So a verb waits for a
-//! revision, and a switch-over itself reads the leases and users of the frozen primary.
+//! A watch sees neither a liveness probe nor a freeze, because they create no revision. Commands
+//! therefore wait for a revision, and `switch` itself reads the leases and users of the frozen
+//! primary.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -26,13 +27,13 @@ const POLLED_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) async fn is_watched(standby: &mut Etcd, stream: &str) -> Result<bool, Fatal> {
-    // In this order: the signal is lowered after the checkpoint has changed.
+    // The order matters: the instance lowers the signal only after it has changed the checkpoint.
     Ok(Signal::Watching.is_raised(standby, stream).await?
         || stream::checkpoint(standby, stream).await?.0.is_watched())
 }
 
-/// Has the running process poll the users, which it does only once it has checked the primary's
-/// history. Returns why it did not.
+/// Asks the running instance to poll the users, which it does only after it has verified the
+/// primary's history. Returns the reason if the instance did not poll.
 pub(super) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Option<String>, Fatal> {
     let began = Instant::now();
     Signal::Poll.raise(standby, stream).await?;
@@ -46,7 +47,8 @@ pub(super) async fn ask_to_poll(standby: &mut Etcd, stream: &str) -> Result<Opti
     Ok(None)
 }
 
-/// The primary's users from before a freeze, so that clients do not wait for a snapshot.
+/// The final poll of a watched primary. The users are read once before the freeze, so that clients
+/// do not have to wait for a snapshot.
 pub(super) struct LastPoll {
     primary: WatchedPrimary,
     users: Users,
@@ -54,7 +56,7 @@ pub(super) struct LastPoll {
 }
 
 impl LastPoll {
-    /// None for a learner's stream.
+    /// Returns `None` for a raft source.
     pub(super) async fn prepare(
         clusters: &Clusters,
         standby: &mut Etcd,
@@ -76,7 +78,8 @@ impl LastPoll {
         }))
     }
 
-    /// Takes a stream that holds the last revision, and adds leases, users and the freeze.
+    /// Takes over a stream that has reached the primary's last revision, and records the leases,
+    /// the users and the freeze in it.
     pub(super) async fn finish(
         mut self,
         clusters: &Clusters,
@@ -88,7 +91,7 @@ impl LastPoll {
             .as_ref()
             .is_err_and(|error| error.exit == Exit::Fenced)
         {
-            // The running process has written its own last poll meanwhile.
+            // The running instance wrote its own last poll in the meantime, so try once more.
             taken = Box::pin(take(clusters, clusters.standby().await?.0, steps)).await;
         }
         let mut replica = taken?;
@@ -111,7 +114,7 @@ impl LastPoll {
                 replica.checkpoint().fingerprint,
                 change,
             );
-            // The standby's raft index is raised beyond the checkpoint's.
+            // Record the primary's real index: the standby's raft index is raised beyond it later.
             (update.position.index, update.frozen) = (update.position.index.max(index), frozen);
             let applied = Box::pin(replica.apply(update)).await;
             applied.map_err(|error| Fatal::new(error.exit(), error))?;
@@ -165,7 +168,8 @@ impl LastPoll {
     }
 }
 
-/// Installs the snapshot of a surviving member. A watch needs no term, so 3.4 will do, too.
+/// Installs the snapshot of a surviving member. A watch source needs no term, so this also works
+/// for etcd 3.4.
 pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), Fatal> {
     let (standby, _) = clusters.standby().await?;
     let mut replica = Box::pin(clusters.replica(standby, Shown::default())).await?;
@@ -175,7 +179,7 @@ pub(super) async fn install(clusters: &Clusters, snapshot: &Path) -> Result<(), 
     installed.map_err(|error| Fatal::new(error.halt().exit, error))
 }
 
-/// The step about leases whose TTL the lost primary may not have told.
+/// The step that reports leases whose TTL the watch may not have read before the primary was lost.
 pub(super) fn unknown_ttls(replica: &Replica<Etcd>) -> Option<String> {
     let count = replica
         .state()

@@ -1,4 +1,5 @@
-//! A command that a message suggests: a program and its arguments, quoted when printed. Pure.
+//! A shell command that a message suggests to the operator: a program and its arguments, quoted
+//! when printed. Pure.
 
 use std::fmt;
 
@@ -17,7 +18,7 @@ pub enum Side {
 pub enum Target {
     /// etcdctl's options for one cluster.
     Cluster(Side),
-    /// The same with the password of root, because our own login is known to be too weak.
+    /// Like `Cluster`, but logs in as root, because etcd-syncer's own user lacks the permission.
     AsRoot(Side),
     /// etcdctl's options for the primary, and the name and peer URLs of the learner.
     NewLearner,
@@ -25,12 +26,12 @@ pub enum Target {
     Primary,
     /// The `--standby-*` options and `--stream`.
     Stream,
-    /// Both of the above.
+    /// Both `Primary` and `Stream`.
     StreamAndPrimary,
 }
 
-/// The constructors take literals, which are split at spaces. Every other value goes through
-/// [`Self::arg`] or [`Self::option`], and stays one argument.
+/// A suggested command. The constructors accept only literals, which are split at spaces. Every
+/// other value goes through [`Self::arg`] or [`Self::option`], and remains a single argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     program: &'static str,
@@ -57,7 +58,7 @@ impl Command {
         Self::new("etcdutl", words, None)
     }
 
-    /// Adds this stream's learner to the primary.
+    /// The etcdctl command that adds this stream's learner to the primary.
     #[must_use]
     pub fn add_learner() -> Self {
         Self::new("etcdctl", "member add --learner", Some(Target::NewLearner))
@@ -74,7 +75,7 @@ impl Command {
         Self::new("etcd-syncer", words, target)
     }
 
-    /// For etcdctl: log in as root, even if we log in by certificate.
+    /// Makes an etcdctl command log in as root, even if etcd-syncer logs in with a certificate.
     #[must_use]
     pub fn as_root(mut self) -> Self {
         if let Some(Target::Cluster(side)) = self.target {
@@ -95,7 +96,7 @@ impl Command {
         self.arg(format!("--{name}={value}"))
     }
 
-    /// Appends arguments that come from outside, after `--` if one could be read as an option.
+    /// Appends untrusted arguments, preceded by `--` if one of them could be parsed as an option.
     #[must_use]
     pub fn names<const N: usize>(mut self, names: [&str; N]) -> Self {
         if names.iter().any(|name| name.starts_with('-')) {
@@ -105,13 +106,13 @@ impl Command {
         self
     }
 
-    /// None if the command is complete.
+    /// The connection options that are still missing, or `None` if the command is complete.
     #[must_use]
     pub fn target(&self) -> Option<Target> {
         self.target
     }
 
-    /// Completes the command with the options that its target stands for.
+    /// Completes the command with the connection options for its target.
     #[must_use]
     pub fn connected(mut self, options: Vec<String>) -> Self {
         let at = match self.target.take() {
@@ -125,8 +126,8 @@ impl Command {
     }
 }
 
-/// Without connection options, etcdctl would talk to whichever member runs on this host. A
-/// placeholder makes it fail instead.
+/// Without connection options, etcdctl would connect to whichever member runs on the local host. A
+/// placeholder endpoint makes it fail instead.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let args = self.args.iter().map(|arg| quoted(arg));

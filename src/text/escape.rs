@@ -1,36 +1,37 @@
-//! Escapes text from outside (keys, and names of users, roles, members and certificates) for
-//! messages. Pure.
+//! Escapes untrusted text (keys, and the names of users, roles, members and certificates) for
+//! messages and suggested commands. Pure.
 //!
-//! The result has no control character, so it cannot forge a log line or move a terminal's cursor.
-//! It has no backtick either, so that a reader cannot mistake a name for a suggested command.
+//! The result contains no control character, so it cannot forge a log line or move a terminal's
+//! cursor. It contains no backtick either, so a reader cannot mistake a name for a suggested
+//! command.
 
 use std::fmt::Write as _;
 
 pub trait Escape {
     fn escaped(&self) -> String;
 
-    /// The same in double quotes.
+    /// Like `escaped`, in double quotes.
     fn in_quotes(&self) -> String {
         format!("\"{}\"", self.escaped().replace("\\'", "'"))
     }
 }
 
-/// A key: every byte that is not printable ASCII becomes `\xHH`.
+/// For keys: every byte that is not printable ASCII is escaped, mostly as `\xHH`.
 impl Escape for [u8] {
     fn escaped(&self) -> String {
         self.escape_ascii().to_string().replace('`', r"\x60")
     }
 }
 
-/// A name: printable characters of all scripts stay as they are.
+/// For names: printable characters of all scripts are kept.
 impl Escape for str {
     fn escaped(&self) -> String {
         self.escape_debug().to_string().replace('`', r"\x60")
     }
 }
 
-/// For text that may be escaped already, or is meant to be read as it is, such as the output of a
-/// program: only characters that control a terminal are escaped.
+/// Escapes only control and invisible characters. For text that may already be escaped, or that
+/// should be shown verbatim, such as the output of a program.
 #[must_use]
 pub fn printable(text: &str) -> String {
     let shown = text.chars().map(|c| match is_invisible(c) && c != '\t' {
@@ -44,7 +45,7 @@ fn is_invisible(c: char) -> bool {
     c.escape_debug().len() > 1 && !"\\'\"".contains(c)
 }
 
-/// One argument of a printed command, quoted so that a shell passes it on unchanged.
+/// Quotes one argument of a printed command, so that a shell passes it on unchanged.
 #[must_use]
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
@@ -54,7 +55,7 @@ pub fn shell_word(word: &str) -> String {
     if !word.contains(|c| c == '`' || is_invisible(c)) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
-    // The quoting of POSIX.1-2024, bash and zsh that can express any byte.
+    // Dollar-single-quoting (POSIX.1-2024, bash, zsh) can express any byte.
     let mut quoted = "$'".to_owned();
     for byte in word.bytes() {
         if is_plain(char::from(byte)) {

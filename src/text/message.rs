@@ -1,4 +1,5 @@
-//! A message for an operator, with the commands that it suggests. Pure.
+//! A message for the operator that keeps its suggested commands as structured values, so that
+//! connection options can be added to them later. Pure.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -7,10 +8,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Command;
 
-/// Joins format strings and values of [`ToMessage`]:
-/// `message!["entry {index} is lost: run ", Command::syncer("resync")]`.
+/// Builds a message from format strings and [`ToMessage`] values: `message!["entry {index} is lost:
+/// run ", Command::syncer("resync")]`.
 ///
-/// A message or an error inside a format string becomes plain text, so pass it as a value.
+/// A message or an error interpolated in a format string becomes plain text and loses its commands,
+/// so pass it as a separate value.
 macro_rules! message {
     (@into $message:ident;) => {};
     (@into $message:ident; $text:literal $(, $($rest:tt)*)?) => {
@@ -29,16 +31,17 @@ macro_rules! message {
 }
 pub(crate) use message;
 
-/// Printed and serialized as its text, in which each command stands between backticks.
+/// Text with embedded commands. It is printed and serialized as the text alone, in which each
+/// command is enclosed in backticks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
     text: String,
-    /// In order, each with its place in the text.
+    /// The commands in order, each with its byte range in the text.
     commands: Vec<(Range<usize>, Command)>,
 }
 
-/// Implemented by every error that suggests a command, or wraps such an error. Its `Display`
-/// prints the same message for those variants.
+/// Implemented by every error that suggests a command or wraps such an error. For those variants,
+/// the error's `Display` prints the same message.
 pub trait ToMessage {
     fn to_message(&self) -> Message;
 }
@@ -109,7 +112,7 @@ impl Serialize for Message {
     }
 }
 
-/// Text that another process sent has no commands of ours.
+/// A deserialized message has no commands: text from another process is never trusted as one.
 impl<'de> Deserialize<'de> for Message {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(Self::from)

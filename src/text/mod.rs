@@ -1,8 +1,9 @@
-//! Text for operators: messages, the commands that they suggest, and names from outside. Pure.
+//! Text for operators, used by all other modules: messages, the commands that they suggest, and the
+//! escaping of untrusted names. Pure.
 //!
-//! A [`Command`] is a list of arguments, and a [`Message`] carries its commands beside its text.
-//! Only those are given connection options and a Copy button. Text is never searched for commands,
-//! so a key or a user name cannot become one.
+//! A [`Command`] is a list of arguments, and a [`Message`] stores its commands separately from its
+//! text. Only those commands get connection options and a Copy button on the status page. Text is
+//! never searched for commands, so a key or a user name cannot become one.
 
 mod command;
 mod escape;

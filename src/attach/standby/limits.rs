@@ -1,8 +1,8 @@
-//! Finds the request limits of each member of a cluster, with requests that change nothing. IO.
+//! Determines the request size limit and the quota of each member of a cluster for `attach`, using
+//! only read requests.
 //!
-//! A member refuses a message that is too long before it reads it, and says how long one may be. So
-//! it is asked for a key with a name of that length: that is no write, and leaves no entry in the
-//! log.
+//! A member rejects an oversized gRPC message before reading it, and states the limit in the error.
+//! The probe is therefore a serializable read of an oversized key, which adds no entry to the log.
 //!
 //! # Source
 //! etcd 3.4 to 3.7 `server/etcdserver/api/v3rpc/grpc.go`, Server: messages may be longer than
@@ -23,21 +23,21 @@ use crate::etcd::member::Member;
 use crate::etcd::session::AuthSession;
 use crate::peer::flags::Flags;
 
-/// The overhead that a message may have on top of its request.
+/// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
 const OVERHEAD_BYTES: u64 = 512 << 10;
-/// Longer ones are not tried: more memory than any member should need for one.
+/// The largest probe. No member should have to allocate more for a single request.
 const TRIED_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestLimits {
     pub(super) name: String,
-    /// Its `--max-request-bytes`.
+    /// The member's `--max-request-bytes`.
     pub(super) request_bytes: u64,
-    /// Its `--quota-backend-bytes`.
+    /// The member's `--quota-backend-bytes`.
     pub(super) quota_bytes: u64,
 }
 
-/// The limits of all members that answer, and the names of the others.
+/// Returns the limits of all reachable voters, and the names of the unreachable ones.
 pub(super) async fn of(
     members: &[Member],
     endpoints: &[String],
@@ -61,10 +61,10 @@ pub(super) async fn of(
     join_all(asked).await.into_iter().partition_result()
 }
 
-/// A member that answers.
+/// A member that responded to a status request.
 struct Greeted {
     member: Cluster,
-    /// Its quota, which later releases tell.
+    /// The quota from the status response, which only newer etcd versions report.
     quota_bytes: Option<u64>,
 }
 
@@ -101,8 +101,8 @@ async fn ask(greeted: &Greeted, name: &str) -> Option<RequestLimits> {
     })
 }
 
-/// The longest request that the member accepts. `told` is only a starting point: a file or a
-/// variable may set another limit.
+/// The largest request that the member accepts. `told`, the value of its flag, is only a starting
+/// point: a configuration file or an environment variable may set a different limit.
 async fn longest(member: &Cluster, told: u64) -> Option<u64> {
     let connection = member.link().await.ok()?;
     let mut tried = told.saturating_add(OVERHEAD_BYTES + 1);
@@ -116,7 +116,8 @@ async fn longest(member: &Cluster, told: u64) -> Option<u64> {
             Ok(_) => tried *= 2,
             Err(Error::GRpcStatus(status)) => match limit(status.message()) {
                 Some(limit) => return Some(limit.saturating_sub(OVERHEAD_BYTES)),
-                // It has read all of it, and wants to know who we are.
+                // The member read the whole message, and rejected it for another reason such as
+                // auth.
                 None if status.code() != tonic::Code::Unavailable => tried *= 2,
                 None => return None,
             },
@@ -126,7 +127,7 @@ async fn longest(member: &Cluster, told: u64) -> Option<u64> {
     Some(TRIED_BYTES_MAX)
 }
 
-/// Reads `received message larger than max (2097167 vs. 2097152)`.
+/// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
 fn limit(refusal: &str) -> Option<u64> {
     let (_, numbers) = refusal.split_once("larger than max (")?;
     let (_, limit) = numbers.split_once(" vs. ")?;
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_limit() {
+    fn limit_is_parsed_from_the_grpc_error() {
         let text = "grpc: received message larger than max (2097167 vs. 2097152)";
         assert_eq!(limit(text), Some(2_097_152));
         for other in ["", "etcdserver: request is too large", "larger than max (1"] {

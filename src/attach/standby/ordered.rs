@@ -1,4 +1,5 @@
-//! Tests ordered writes through the standby's peer port, or suggests them. IO.
+//! The check of `attach` for ordered writes: tests the standby's peer port if it is configured, and
+//! otherwise suggests configuring it.
 
 use itertools::Itertools as _;
 
@@ -17,7 +18,7 @@ const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With T
     --standby-peer-cert-file must be signed by the standby's peer CA, contain this host's address, \
     and have a common name that the members' --peer-cert-allowed-cn accepts";
 
-/// Never reports an error: the client API is always enough.
+/// Reports at most a warning, because the client API is always enough.
 pub(super) async fn check(
     config: &Config,
     contact: &Contact,
@@ -59,7 +60,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Why proposals fail, if they do.
+/// Sends test proposals, and returns the reason if they fail.
 async fn test(config: &Config, port: &PeerPort) -> Result<Option<String>, Fatal> {
     Box::pin(config.standby.open().test_ordered_writes()).await?;
     Ok(port.status().fallback)

@@ -1,4 +1,4 @@
-//! `etcd-syncer dump diff`.
+//! Implements `etcd-syncer dump diff`: prints the differences between two etcd databases.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -44,7 +44,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     lines.finish()
 }
 
-/// Compares everything but the keys.
+/// Compares everything except the keys.
 fn compare_items(
     first: &Opened,
     second: &Opened,
@@ -98,7 +98,7 @@ fn compare_keys(
     Ok(())
 }
 
-/// True if all is the same that is known beside the value.
+/// True if the revisions, the version and the lease are equal.
 fn is_same(a: &LiveKey<'_>, b: &LiveKey<'_>) -> bool {
     let known = |key: &LiveKey<'_>| (key.created, key.modified, key.version, key.lease);
     known(a) == known(b)
@@ -119,7 +119,7 @@ impl<'a> Side<'a> {
         })
     }
 
-    /// The fields of a key, with its value or in its stead a word.
+    /// The fields of a key, with its value or a placeholder.
     fn shown(&self, key: Option<LiveKey<'_>>, show: Show) -> Result<Option<Fields>, Stop> {
         let Some(key) = key else {
             return Ok(None);
@@ -136,8 +136,8 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Drops the fields that both have and that do not differ. `differs` tells of those that are not
-/// shown as they are.
+/// Removes the fields that are equal on both sides. `differs` reports differences in hidden fields,
+/// whose placeholders are always equal.
 fn keep_differing(sides: &mut [Option<Fields>; 2], differs: impl Fn(&str) -> bool) {
     let [Some(a), Some(b)] = sides else {
         return;
@@ -159,7 +159,7 @@ struct Lines<'a, W> {
 }
 
 impl<W: Write> Lines<'_, W> {
-    /// Prints an item as each of the two databases has it; None where it is missing.
+    /// Prints an item from both databases. A side is `None` if the item is missing there.
     fn print(&mut self, kind: &str, name: &str, sides: [Option<Fields>; 2]) -> Result<(), Stop> {
         *self.totals.entry(kind.to_owned()).or_default() += 1;
         let [first, second] = sides;
@@ -195,7 +195,7 @@ impl<W: Write> Lines<'_, W> {
         Ok(())
     }
 
-    /// Prints how many differences there were.
+    /// Prints the number of differences.
     fn finish(self) -> Result<(), Stop> {
         if self.as_json {
             writeln!(self.out, "{}", json!({"differences": self.totals}))?;

@@ -1,5 +1,5 @@
-//! The contents of a database as items with names and fields. Values and secrets are only shown if
-//! asked for, and are compared all the same.
+//! Converts the contents of a database to named items with fields, for `dump snapshot` and `dump
+//! diff`. Values and secrets are shown only on request, but are always compared.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,18 +25,18 @@ pub(super) struct Show {
     pub(super) secrets: bool,
 }
 
-/// Names and values, in the order of names.
+/// Field names and values, sorted by name.
 pub(super) type Fields = Map<String, Value>;
 
-/// One thing that a database holds.
+/// One object in a database, such as a member, a user or a lease.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Item {
     /// The kind of item, such as `user` or `lease`.
     pub(super) kind: &'static str,
-    /// Which one.
+    /// The item's name or id.
     pub(super) name: String,
     pub(super) fields: Fields,
-    /// The hash of a password.
+    /// A user's password hash.
     pub(super) secret: Option<Secret>,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// Opens and reads a database: a file, or the one in a member's data directory.
+    /// Opens and reads a database. `path` is a file or a member's data directory.
     pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, String> {
         let path = if path.is_dir() {
             path.join("member/snap/db")
@@ -61,7 +61,7 @@ impl Opened {
         let failed =
             |error: snapshot::DatabaseError| format!("{}: {}", path.display(), with_causes(&error));
         let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
-        // The structure first: its error tells which part of a truncated file is missing.
+        // Read before checking the hash: this error says which part of a truncated file is missing.
         let contents = snapshot::read(&file).map_err(failed)?;
         if !skip_hash_check {
             snapshot::check_hash(&file).map_err(failed)?;
@@ -98,7 +98,7 @@ impl Item {
         }
     }
 
-    /// Its fields, with its secret or in its stead a word.
+    /// The item's fields, with its secret or a placeholder.
     pub(super) fn shown(&self, show: Show) -> Fields {
         let mut shown = self.fields.clone();
         if let Some(secret) = &self.secret {
@@ -113,7 +113,7 @@ impl Item {
     }
 }
 
-/// Everything but the keys.
+/// All items except the keys.
 pub(super) fn items(contents: &Contents) -> Vec<Item> {
     let mut items = vec![Item::new("state", "", Value::Object(state(contents)))];
     items.extend(contents.cluster.members.iter().map(member));
@@ -135,7 +135,8 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
     }
     items.extend(leases(contents));
     for (revision, key) in &contents.reputs {
-        // A compaction exactly there loses it in the primary.
+        // Deleted and put in one revision: a compaction at that revision loses the key in the
+        // primary.
         let name = format!("{revision} {}", text(key));
         items.push(Item::new("deleted_and_put", name, Value::Null));
     }
@@ -144,7 +145,7 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
     items
 }
 
-/// The fields that a database has only once.
+/// The fields that describe the database as a whole.
 pub(super) fn state(contents: &Contents) -> Fields {
     let members = |ids: &[MemberId]| Value::from_iter(ids.iter().map(ToString::to_string));
     let conf_state = contents.raft.conf_state.as_ref();

@@ -1,4 +1,4 @@
-//! Entries as lines, with their effects where these can be worked out.
+//! Prints raft entries for `dump wal`, one per line, with their effects if these can be evaluated.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -35,11 +35,11 @@ pub(in crate::cli) struct Listing {
 pub(super) struct Lines<'a, W> {
     out: &'a mut W,
     options: &'a Listing,
-    /// None where there is no state to begin with, or none any more.
+    /// `None` if there is no initial state, or after an entry could not be evaluated.
     effects: Option<Effects>,
-    /// Whether an entry beyond this one was committed is not known.
+    /// The last index that is known to be committed.
     known: RaftIndex,
-    /// By kind: how many, and how many of them had an effect.
+    /// For each kind of entry: the total count, and the count of those that had an effect.
     totals: BTreeMap<&'static str, (u64, u64)>,
 }
 
@@ -59,12 +59,12 @@ impl<'a, W: Write> Lines<'a, W> {
         }
     }
 
-    /// The resolver of effects, as long as they can be worked out.
+    /// The evaluator of effects, for as long as they can be evaluated.
     pub(super) fn effects(&mut self) -> Option<&mut Effects> {
         self.effects.as_mut()
     }
 
-    /// Prints an entry; `membership` is as of the entry before it.
+    /// Prints an entry. `membership` is the state before the entry, and is updated.
     pub(super) fn entry(
         &mut self,
         committed: Committed,
@@ -87,7 +87,7 @@ impl<'a, W: Write> Lines<'a, W> {
                 "unreadable"
             }
         };
-        // One that is not understood was shown as such.
+        // An entry that cannot be decoded is already marked as unreadable above.
         if let Ok(entry) = offline::with_members(membership, committed.clone())
             && let (Some(members), Some(effects)) = (entry.members, &mut self.effects)
         {
@@ -129,7 +129,7 @@ impl<'a, W: Write> Lines<'a, W> {
         }
     }
 
-    /// From here on nothing is known of effects.
+    /// Stops evaluating effects from this entry on.
     fn give_up(&mut self, why: &str, line: &mut Fields) {
         if self.effects.take().is_some() {
             line.insert("effects_unknown_from_here".to_owned(), why.into());
@@ -163,7 +163,7 @@ impl<'a, W: Write> Lines<'a, W> {
         Ok(())
     }
 
-    /// Prints how many entries there were.
+    /// Prints the number of entries of each kind.
     pub(super) fn finish(self) -> Result<(), Stop> {
         let knows = self.effects.is_some();
         if self.options.json {

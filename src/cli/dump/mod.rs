@@ -1,4 +1,5 @@
-//! `etcd-syncer dump`: shows the contents of the primary's files, one subcommand for each kind.
+//! Implements `etcd-syncer dump`, which inspects etcd's files offline. This directory has one
+//! module for each subcommand (`snapshot`, `diff`, `wal`), and the formatting that they use.
 
 mod diff;
 mod items;
@@ -33,7 +34,7 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
     let flushed = out.flush().map_err(Stop::Output);
     match dumped.and(flushed) {
         Ok(()) => Ok(Exit::Ok),
-        // The reader of the pipe has seen enough.
+        // The reader closed the pipe, as `head` does.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
         Err(Stop::Output(error)) => Err(Fatal::new(Exit::Failed, format!("print: {error}"))),
         Err(Stop::Input(why)) => Err(Fatal::new(Exit::Failed, why)),
@@ -43,7 +44,7 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
     }
 }
 
-/// Why a dump ends early, or does not end well.
+/// Why a dump stops early or exits with a non-zero code.
 #[derive(Debug)]
 enum Stop {
     /// The input is invalid.
@@ -52,9 +53,9 @@ enum Stop {
     Differs,
     /// An input of the comparison cannot be read.
     CannotTell(String),
-    /// The options make no sense together.
+    /// The options are inconsistent.
     Usage(String),
-    /// Nothing can be printed any more.
+    /// Writing the output failed.
     Output(std::io::Error),
 }
 

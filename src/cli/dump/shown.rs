@@ -1,4 +1,5 @@
-//! An operation as fields with names. Values and secrets are among them only if asked for.
+//! Converts the request in a raft entry to named fields for `dump wal`. Values and secrets are
+//! included only on request.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use crate::etcd::pb::raftpb::ConfChange;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::entry::Op;
 
-/// A range of keys as text.
+/// A key range as JSON.
 pub(super) fn range(range: &KeyRange) -> Value {
     match (range.as_single(), range.end()) {
         (Some(key), _) => json!({"key": text(key)}),
@@ -21,7 +22,7 @@ pub(super) fn range(range: &KeyRange) -> Value {
     }
 }
 
-/// Leaves out empty fields.
+/// Builds fields, omitting those that are null, false, zero or an empty string.
 fn filled<const N: usize>(pairs: [(&str, Value); N]) -> Fields {
     let is_filled = |value: &Value| match value {
         Value::Null | Value::Bool(false) => false,
@@ -195,7 +196,7 @@ impl Show {
             Some(Request::RequestDeleteRange(r)) => {
                 json!({"delete_range": keys(&r.key, &r.range_end)})
             }
-            // The decoder has limited the depth.
+            // The decoder has limited the nesting depth.
             Some(Request::RequestTxn(txn)) => json!({"txn": self.txn(txn)}),
         }
     }
@@ -249,7 +250,7 @@ fn permission(permission: &Permission) -> Fields {
     shown
 }
 
-/// A number by its name, or as it is.
+/// The name of an enum value, or the number itself if it is unknown.
 fn numbered(names: &[&str], number: i32) -> Value {
     let name = usize::try_from(number).ok().and_then(|at| names.get(at));
     name.map_or_else(|| number.into(), |name| (*name).into())

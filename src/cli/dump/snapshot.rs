@@ -1,4 +1,4 @@
-//! `etcd-syncer dump snapshot`.
+//! Implements `etcd-syncer dump snapshot`: prints the contents of an etcd database.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -66,7 +66,7 @@ fn file(opened: &Opened, hash_was_skipped: bool) -> Fields {
     }))
 }
 
-/// Prints an item: a JSON object, or words.
+/// Prints an item as a JSON object or as text.
 fn line(
     out: &mut impl Write,
     as_json: bool,
@@ -78,7 +78,7 @@ fn line(
         let mut all = shown;
         all.insert("kind".to_owned(), kind.into());
         if !name.is_empty() {
-            // A member has a name of its own beside its id.
+            // Use `id`, because a member already has a `name` field.
             all.entry("id").or_insert_with(|| name.into());
         }
         writeln!(out, "{}", Value::Object(all))?;

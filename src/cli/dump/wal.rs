@@ -1,4 +1,4 @@
-//! `etcd-syncer dump wal`.
+//! Implements `etcd-syncer dump wal`: prints a member's raft log or a captured log.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -85,7 +85,7 @@ fn rules(release: Version) -> Result<Rules, Stop> {
     Rules::of(release).map_err(|error| Stop::Usage(error.to_string()))
 }
 
-/// The members before the first entry, as far as the log tells.
+/// The membership before the first entry, as far as the log records it.
 fn membership(wal: &Wal<Directory>) -> Membership {
     let mut snapshots = wal.snapshots();
     let start = snapshots.find(|snapshot| snapshot.index.next() == wal.first());
@@ -93,8 +93,8 @@ fn membership(wal: &Wal<Directory>) -> Membership {
     Membership::new([], &group.map(conf_state_to_raft).unwrap_or_default())
 }
 
-/// The resolver of effects: from the first entry on, or from --state. None for a captured log that
-/// needs a state and was given none.
+/// Creates the evaluator of effects, starting from an empty state at the first entry or from
+/// `--state`. `None` for a captured log that needs a `--state` and has none.
 fn effects(wal: &Wal<Directory>, args: &Args, rules: Rules) -> Result<Option<Effects>, Stop> {
     let first = wal.first();
     let restored = offline::restored_at(wal).map_err(Stop::input)?;

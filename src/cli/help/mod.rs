@@ -1,4 +1,5 @@
-//! The two kinds of help: `-h` is one screen, and `--help` has everything.
+//! Builds the two forms of help: `-h` fits on one screen, and `--help` lists everything. The
+//! submodule contains the short texts for `-h`.
 
 mod summaries;
 
@@ -46,13 +47,13 @@ pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (64, "bad usage or configuration"),
 ];
 
-/// The program with its full help.
+/// Adds the full help, including the exit codes, to the top-level command.
 pub(super) fn added_to(program: Command) -> Command {
     let codes = EXIT_CODES.map(|(code, meaning)| format!("{code:>4}  {meaning}"));
     full(program).after_help(format!("Exit codes:\n{}", codes.join("\n")))
 }
 
-/// A command's own options come first, those that it shares with `run` next, and `--help` last.
+/// Orders the help: a command's own options first, then those shared with `run`, and `--help` last.
 fn full(command: Command) -> Command {
     let summary = Summary::of(&command);
     let is_status = command.get_name() == "status";
@@ -77,7 +78,7 @@ fn full(command: Command) -> Command {
             } else {
                 option
             };
-            // A variable may hold a password by mistake.
+            // An environment variable may contain a password by mistake.
             option.hide_env_values(true)
         })
         .after_help(format!("Example:\n  {}", summary.example))
@@ -86,7 +87,7 @@ fn full(command: Command) -> Command {
         .mut_subcommands(full)
 }
 
-/// The same command line, with a help of one screen.
+/// Replaces the help of `command` and its subcommands with the one-screen summary.
 pub(super) fn summarised(command: Command) -> Command {
     let Summary {
         about,

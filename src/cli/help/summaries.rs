@@ -1,14 +1,14 @@
-//! The texts of `-h`.
+//! The texts for `-h`: a description, the main options and an example for each subcommand.
 
 use clap::Command;
 
-/// The name of an option, and half a line about it.
+/// An option's name and a description of half a line.
 type Brief = (&'static str, &'static str);
 
 pub(super) struct Summary {
     pub(super) command: &'static str,
     pub(super) about: &'static str,
-    /// The command's own options first.
+    /// In display order, with the command's own options first.
     pub(super) options: &'static [Brief],
     pub(super) example: &'static str,
 }

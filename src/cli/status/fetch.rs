@@ -1,4 +1,4 @@
-//! Fetches the status page of a running process. IO.
+//! Fetches the status page of a running instance over HTTP, for `etcd-syncer status`.
 
 use std::time::Duration;
 

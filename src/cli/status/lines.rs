@@ -1,4 +1,5 @@
-//! The status at a glance: ten lines, and one more for each problem that needs an operator. Pure.
+//! Formats an instance's status page as the text of `etcd-syncer status`: about ten lines, plus one
+//! for each problem that needs an operator. Pure.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::text::Escape as _;
 const INDENT: usize = 12;
 const EVENTS: usize = 3;
 
-/// The lines of a page.
+/// Formats a status page as text.
 pub(super) fn of(page: &Page, screen: Screen) -> String {
     let line = |label, text: &str| line(screen, label, text);
     let mut lines = match &page.promotion {
@@ -115,7 +116,7 @@ fn progress(snapshot: &SnapshotPage) -> String {
     )
 }
 
-/// The data that would be lost with the primary.
+/// Describes the data that would be lost if the primary failed now.
 fn loss(page: &Page) -> String {
     let loss = &page.loss;
     if let Some(why) = &loss.unknown {
@@ -141,7 +142,7 @@ fn loss(page: &Page) -> String {
     }
 }
 
-/// How long this process may be away.
+/// Describes how long this instance may be down before it needs a snapshot.
 fn headroom(page: &Page) -> String {
     let Some(headroom) = &page.headroom else {
         return "it is not known how long the primary's would wait for this process".to_owned();
@@ -161,7 +162,7 @@ fn headroom(page: &Page) -> String {
     }
 }
 
-/// Who writes, and who could.
+/// Describes which instance is active, and which could take over.
 fn replicas(page: &Page) -> String {
     let us = page.members.iter().find(|member| member.is_us);
     let others = us.map_or(&[][..], |us| us.peer_urls.as_slice());
@@ -191,7 +192,7 @@ fn replicas(page: &Page) -> String {
     )
 }
 
-/// The standby's revisions, and their meaning for clients that are moved.
+/// Describes whether the standby is aligned, and what that means for clients after a promotion.
 fn revisions(page: &Page) -> String {
     let revision = &page.revision;
     if revision.standby == 0 {
@@ -213,7 +214,7 @@ fn revisions(page: &Page) -> String {
             );
         }
         Some(_) => text += ": watches go on after a move; keys of merged revisions get a new one",
-        // Clients would find nothing there.
+        // Do not promise a seamless move while the standby is behind or the scope has no keys.
         None if owed > 0 || page.scope_keys.is_of_nothing() => {}
         None if owed < 0 && !page.is_frozen => {
             text += &format!(", and {} ahead: the next ones will be merged", -owed)
@@ -268,7 +269,7 @@ fn standby(page: &Page) -> String {
     )
 }
 
-/// Whether another client has changed the standby.
+/// Describes the last periodic check for changes that other clients made to the standby.
 pub(super) fn checked(check: Option<&CheckPage>) -> String {
     let Some(check) = check else {
         return "not finished yet".to_owned();
@@ -356,7 +357,7 @@ fn count(number: usize) -> String {
     HumanCount(u64::try_from(number).unwrap_or(u64::MAX)).to_string()
 }
 
-/// Seconds as a person says them.
+/// Formats seconds as a human-readable duration.
 pub(super) fn time(seconds: f64) -> String {
     let time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     if time < Duration::from_secs(2) {
@@ -374,7 +375,7 @@ mod tests {
     use crate::status::{Board, Phase};
 
     #[test]
-    fn a_page_has_ten_lines_and_begins_with_what_matters() {
+    fn status_has_ten_lines_and_starts_with_the_sync_state() {
         let board = Board::new("test", String::new(), Vec::new());
         let page = |phase| {
             board.phase.send_replace(phase);
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn the_web_page_has_the_same_words() {
+    fn web_page_uses_the_same_labels_and_phrases() {
         let web = concat!(
             include_str!("../../status/web/verdict.js"),
             include_str!("../../status/web/page.js"),
@@ -442,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_said_as_people_do() {
+    fn durations_are_human_readable() {
         for (seconds, said) in [(0.04, "0.0 s"), (1.5, "1.5 s"), (90.0, "2 minutes")] {
             assert_eq!(time(seconds), said);
         }

@@ -1,4 +1,5 @@
-//! `etcd-syncer status`.
+//! Implements `etcd-syncer status`, which shows either one running instance or all streams of a
+//! standby. For each of the two views, one submodule collects the data and one formats it.
 
 mod fetch;
 mod lines;
@@ -54,11 +55,11 @@ pub(super) struct Args {
 }
 
 const REFRESH: Duration = Duration::from_secs(1);
-/// Moves to the upper left corner and clears the screen.
+/// The ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
-    // The file and the environment of `run` name the standby too, and mean the local process.
+    // Only the flag selects the overview: the file and environment of `run` also set this option.
     let source = sources.matches.value_source("standby_endpoints");
     let clusters = (source == Some(ValueSource::CommandLine)).then(|| Clusters::of(args));
     let clusters = clusters.transpose()?;
@@ -101,7 +102,7 @@ async fn look(args: &Args, clusters: Option<&Clusters>) -> Result<(String, Exit)
     Ok((text, exit(&page)))
 }
 
-/// Scripts are told whether the standby follows the primary.
+/// The exit code tells scripts whether the standby is in sync.
 fn exit(page: &Page) -> Exit {
     match page.not_in_sync {
         None => Exit::Ok,

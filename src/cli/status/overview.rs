@@ -1,4 +1,5 @@
-//! All streams of a standby, as lines and as JSON. Pure.
+//! Formats the overview of all streams in a standby as text or JSON, for `status
+//! --standby-endpoints`. Pure.
 
 use serde::Serialize;
 
@@ -18,16 +19,16 @@ pub(super) struct Overview {
 pub(super) struct Stream {
     #[serde(flatten)]
     pub(super) stored: StoredStream,
-    /// Revisions of the primary after the checkpoint.
+    /// The number of revisions by which the primary is ahead of the checkpoint.
     pub(super) lag_revisions: Option<i64>,
-    /// Why there is no such figure.
+    /// The reason why the lag is unknown.
     pub(super) lag_unknown: Option<String>,
     pub(super) writer: Option<WriterStatus>,
-    /// Why the writer could not be asked.
+    /// The reason why the writer could not be queried.
     pub(super) writer_unknown: Option<String>,
 }
 
-/// The answer of the process that holds the lock.
+/// The status reported by the instance that holds the lock.
 #[derive(Serialize)]
 pub(super) struct WriterStatus {
     pub(super) url: String,
@@ -44,7 +45,7 @@ enum InSync<'a> {
 }
 
 impl Overview {
-    /// By the worst stream. One that a promotion has ended does not count.
+    /// The exit code for the worst stream. Promoted streams are ignored.
     pub(super) fn exit(&self) -> Exit {
         let streams = self.streams.iter();
         let streams = streams.filter(|stream| stream.stored.state != StoredState::Promoted);
@@ -69,7 +70,8 @@ impl Overview {
 }
 
 impl Stream {
-    /// Only the writer has a proof: a halted process holds the lock too.
+    /// Only the writer can verify that a stream is in sync. A held lock proves nothing, because a
+    /// halted instance holds it too.
     fn in_sync(&self) -> InSync<'_> {
         let no_writer = self.writer_unknown.as_deref().unwrap_or_default();
         match (self.stored.state, &self.writer) {

@@ -1,4 +1,5 @@
-//! Asks a standby for its streams, and their primary and writers for the rest. IO.
+//! Collects the data for `status --standby-endpoints`: reads all streams from the standby, and
+//! queries the primary and each stream's active instance for the lag and the sync state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::etcd::url::canonical;
 use crate::exit::{Exit, Fatal};
 use crate::status::{StoredStream, stored_streams};
 
-/// Kept between two looks, with their logins.
+/// The connections, which are kept between refreshes so that their logins are reused.
 pub(super) struct Clusters {
     standby: Cluster,
     primary: Option<Cluster>,
@@ -41,7 +42,7 @@ impl Clusters {
             .map_err(failed)?
             .cluster
             .to_string();
-        // Before the checkpoints, so that later writes do not count as lag.
+        // Read the primary before the checkpoints, so that later writes do not count as lag.
         let primary = match &self.primary {
             Some(primary) => primary
                 .reach()
@@ -83,8 +84,8 @@ fn revisions_behind(stream: &StoredStream, primary: &Result<About, String>) -> R
     Ok(primary.revision.saturating_sub(checkpoint.revision).max(0))
 }
 
-/// Looks for the process with the lock: at `--listen-status`, and at that port of each replica's
-/// host.
+/// Finds the instance that holds the lock. Tries `--listen-status`, and the same port on the host
+/// of each known instance.
 async fn ask_writer(
     args: &Args,
     stream: &StoredStream,
@@ -107,7 +108,7 @@ async fn ask_writer(
         let (_, page) = fetch::fetch(args, address)
             .await
             .map_err(|fatal| fatal.to_string())?;
-        // Only the process with the lock knows the standby's id.
+        // Only the instance that holds the lock reports the standby's cluster id.
         if page.stream != stream.name || page.standby_cluster_id.as_deref() != Some(standby) {
             return Err(format!(
                 "the process at {address} is not its writer: name that one with --listen-status"

@@ -1,4 +1,4 @@
-//! `etcd-syncer switch --back`.
+//! The prompt and output of `etcd-syncer switch --back`.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::switchover::back::{OldPrimary, RejoinOptions, RejoinReport, Surplus};
 use crate::switchover::steps::Steps;
 use crate::text::{Command, Escape as _, message, printable};
 
-/// Keys that are shown of each kind; `--json` has all.
+/// The number of keys shown for each kind of change. `--json` lists all.
 const SHOWN: usize = 10;
 
 pub(super) fn main(args: &Common, folder: PathBuf) -> Result<Exit, Fatal> {

@@ -1,4 +1,4 @@
-//! The findings before a promotion, and its report, for a person.
+//! Formats the preflight findings and the final report of `promote`, `switch` and `drill` as text.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::text::{Command, Escape as _, Side, ToMessage as _, message, printable
 
 pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<()> {
     let checkpoint = &known.checkpoint;
-    // That of a watch cannot be compared with the members'.
+    // The index of a watch source cannot be compared with the members' raft indexes.
     let index = match checkpoint.is_watched() {
         true => String::new(),
         false => format!("index {}, ", checkpoint.index),
@@ -71,7 +71,7 @@ pub(super) fn describe(known: &Assessment, out: &mut impl Write) -> io::Result<(
     )
 }
 
-/// Describes the entries that the standby lacks, and whether they are recovered or lost.
+/// Describes the entries that the standby is missing, and whether they will be recovered or lost.
 pub(super) fn describe_missing(
     known: &Assessment,
     clusters: &Clusters,
@@ -148,7 +148,7 @@ fn describe_backlog(
     Ok(())
 }
 
-/// How long ago a time in seconds since 1970 was.
+/// Formats the age of a Unix timestamp in seconds.
 fn ago(time: u64) -> String {
     let now = unix_now();
     if time == 0 {
@@ -198,7 +198,7 @@ pub(super) fn print(
     print_clients(report, out)
 }
 
-/// The users and alarms that keep clients out, or let everybody in.
+/// Prints the problems with access: disabled auth, users that cannot log in, and alarms.
 fn print_access(
     report: &PromotionReport,
     cluster: &Reached,
@@ -246,7 +246,7 @@ fn print_access(
     Ok(())
 }
 
-/// The result of `--on-open`, and the steps that finish the move.
+/// Prints the result of `--on-open`, and what remains to be done about the old primary.
 pub(super) fn print_old_primary(report: &PromotionReport, out: &mut impl Write) -> io::Result<()> {
     if let Some(hook) = &report.on_open {
         let result = hook.error.as_deref().unwrap_or("succeeded");

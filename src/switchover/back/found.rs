@@ -1,4 +1,5 @@
-//! Inspects the old primary, and finds the data that only it has. IO.
+//! The first phase of `switch --back`: inspects the old primary, and saves any writes that never
+//! reached the new primary, before the operator confirms.
 
 use std::path::PathBuf;
 
@@ -19,30 +20,31 @@ use crate::replica::{Claim, ContactError, Wanted, check_no_overlap, promoted_use
 use crate::snapshot::{self, DbFile};
 use crate::switchover::steps::Steps;
 
-/// The result of the inspection; nothing is overwritten yet.
+/// The result of the inspection. Nothing has been overwritten yet.
 #[derive(Debug)]
 pub struct OldPrimary {
     pub old: ClusterId,
     pub new: ClusterId,
     pub old_revision: i64,
     pub new_revision: i64,
-    /// The data that only the old primary has; empty if there can be none, or that is settled.
+    /// The data that only the old primary has. Empty if no such data can exist, or if an earlier
+    /// run has already dealt with it.
     pub surplus: Surplus,
-    /// Its database, if there is anything.
+    /// The path of the old primary's saved database, if it has such data.
     pub saved: Option<PathBuf>,
     pub(super) task: Task,
 }
 
 #[derive(Debug)]
 pub(super) enum Task {
-    /// Nothing: it is a standby, and here is its checkpoint.
+    /// The old primary is already a standby, with this checkpoint.
     Nothing(Box<Checkpoint>),
-    /// An installation was interrupted.
+    /// Finish an interrupted snapshot installation.
     Install,
     Rejoin(Box<OldPrimaryState>),
 }
 
-/// The old primary's state, and the checkpoint that it is to get.
+/// The old primary's state, and the checkpoint that it will get as a standby.
 #[derive(Debug)]
 pub(super) struct OldPrimaryState {
     pub(super) state: PrimaryState,
@@ -63,7 +65,7 @@ const TURNED: &str = "--standby-endpoints is the old primary, which will be over
                       --primary-endpoints the cluster that clients use now";
 
 impl OldPrimary {
-    /// True if the old primary is a standby already.
+    /// True if the old primary is already a standby.
     #[must_use]
     pub fn is_standby(&self) -> bool {
         matches!(self.task, Task::Nothing(_))
@@ -71,8 +73,8 @@ impl OldPrimary {
 }
 
 impl RejoinOptions {
-    /// Finds and saves the data that only the old primary has. No client can change it from then
-    /// on, unless `is_dry`: then nothing is changed or kept.
+    /// Finds and saves the data that only the old primary has, and leaves the old primary frozen.
+    /// With `is_dry`, nothing is changed and no file is kept.
     pub async fn look(&self, is_dry: bool, steps: &mut Steps<'_>) -> Result<OldPrimary, Fatal> {
         let mut both = Box::pin(self.both()).await?;
         let record = self.promotion(&mut both).await?;
@@ -116,7 +118,7 @@ impl RejoinOptions {
                 found.old_revision = both.old.size().await?.0;
             }
             let (file, old) = Box::pin(self.save(&both.old, &known)).await?;
-            // Writes of clients after the rejoin began are not saved.
+            // Client writes made after an earlier run began the rejoin are not saved.
             if is_new {
                 let user = &self.standby.user;
                 let ours = [user.clone(), promoted_user(user)];
@@ -137,7 +139,7 @@ impl RejoinOptions {
         let (client, new_keys, new_id) = match self.of(&self.primary).let_in().await {
             Ok(found) => found,
             Err(error) => {
-                // This says which of the two does not let us in.
+                // Connecting again yields an error that specifies which cluster refuses the login.
                 self.primary.connect(Role::PRIMARY.called(NEW)).await?;
                 return Err(error.into());
             }
@@ -168,7 +170,8 @@ impl RejoinOptions {
         })
     }
 
-    /// That by which the new primary took the place of the old one.
+    /// Reads and validates the record of the promotion in which the new primary replaced the old
+    /// one.
     async fn promotion(&self, both: &mut Both) -> Result<Promotion, Fatal> {
         let (old, new) = (both.old_id, both.new_id);
         let failed = |what: String| Fatal::new(Exit::Failed, format!("{what}: {TURNED}"));
@@ -190,7 +193,7 @@ impl RejoinOptions {
                 "its promotion is not finished: do that first, with the same command again";
             return Err(Fatal::new(Exit::Failed, message));
         }
-        // They may have taken each other's place, in turns.
+        // The clusters may have swapped roles several times; only the latest promotion counts.
         let theirs = self.of(&self.standby).promotion(&mut both.old_keys).await?;
         let is_later = theirs.is_some_and(|(it, _)| it.fenced_at > record.checkpoint.revision.0);
         if is_later || !both.new.frozen_by().await?.is_empty() {
@@ -200,7 +203,7 @@ impl RejoinOptions {
         Ok(record)
     }
 
-    /// The stream's scope, unless another stream writes to it in the old primary.
+    /// Returns the stream's scope. Fails if another stream writes to that scope in the old primary.
     async fn free_scope(&self, was: &Checkpoint, both: &mut Both) -> Result<Scope, Fatal> {
         let scope = scope(was)?;
         let claim = Claim {
@@ -222,7 +225,7 @@ impl RejoinOptions {
         }
     }
 
-    /// The checkpoint of an old primary that was made a standby already.
+    /// The old primary's checkpoint, if an earlier run has already made it a standby.
     async fn begun(&self, both: &mut Both) -> Result<Option<Checkpoint>, Fatal> {
         let record = self.of(&self.standby).record(&mut both.old_keys).await?;
         let Some((StreamRecord::Following(checkpoint), _)) = record else {
@@ -236,8 +239,8 @@ impl RejoinOptions {
         Ok(Some(checkpoint))
     }
 
-    /// Saves the old primary's database, and reads its state. The digests are made as those of
-    /// `known`.
+    /// Saves the old primary's database and reads its state. Value digests use the digest key of
+    /// `known`, so that the two states can be compared.
     async fn save(
         &self,
         old: &Cluster,
@@ -267,7 +270,7 @@ impl RejoinOptions {
         Ok((file, state))
     }
 
-    /// A file that is gone at the end, for its owner only.
+    /// Creates a temporary file that only its owner can read.
     pub(super) fn file(&self) -> Result<NamedTempFile, Fatal> {
         let file = NamedTempFile::with_prefix_in(".etcd-syncer-back-", &self.folder);
         file.map_err(|error| self.unwritable(&error))
@@ -302,8 +305,9 @@ fn scope(was: &Checkpoint) -> Result<Scope, Fatal> {
     was.checked_scope()
 }
 
-/// The old primary's state. Its revisions count only if it is unchanged, and if the new one has
-/// them, too; else each value is compared.
+/// Builds the ledger state and the checkpoint for the old primary. Its revisions are trusted only
+/// if it is unchanged and the new primary is aligned with it; otherwise values are compared by
+/// digest.
 fn held(
     old: PrimaryState,
     found: &OldPrimary,
@@ -326,7 +330,7 @@ fn held(
         scope.prefixes().clone(),
     );
     let checkpoint = Checkpoint {
-        // Of its log nothing more is known than that it has a beginning.
+        // The position in the new primary's log is unknown, so use the first index.
         index: RaftIndex(1),
         revision: if aligned {
             Revision(found.old_revision)
@@ -348,7 +352,7 @@ fn held(
     }
 }
 
-/// The same keys, with revisions that no key has.
+/// Copies the state with revisions that match no real key, which forces a comparison by value.
 fn by_value(old: &PrimaryState) -> PrimaryState {
     let mut state = PrimaryState::new(old.settings().clone(), old.position());
     for (key, meta) in old.keys() {

@@ -1,12 +1,14 @@
-//! `switch --back`: the old primary becomes the standby of the cluster that took its place. IO.
+//! Implements `switch --back`, the first step of a failback: makes the old primary the standby of
+//! the cluster that replaced it. The submodules hold the options, the inspection, the detection of
+//! unreplicated writes, and the rejoin.
 //!
 //! ```text
-//! OldPrimary: its surplus, saved --> agreed to --> RejoinOptions::rejoin: opened for writes -->
-//! a standby --> the differences from the new primary, written
+//! OldPrimary: save unreplicated writes --> operator confirms --> RejoinOptions::rejoin:
+//! unfreeze --> write a checkpoint --> write the differences from the new primary
 //! ```
 //!
-//! If no client has changed it since the switch-over, it goes on where it was: with the new
-//! primary's revisions from then on, one by one, as far as they are not compacted.
+//! If no client has changed the old primary since the switchover, it stays aligned: the new
+//! primary's later revisions are replayed one by one, unless they are compacted.
 
 mod found;
 mod options;

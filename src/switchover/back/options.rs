@@ -1,4 +1,4 @@
-//! Which clusters are meant. Pure.
+//! The options of `switch --back`, as the command line passes them in. Pure.
 
 use std::path::PathBuf;
 
@@ -10,15 +10,15 @@ use crate::switchover::Clusters;
 pub struct RejoinOptions {
     /// The old primary.
     pub standby: Client,
-    /// The cluster that took its place.
+    /// The cluster that replaced the old primary.
     pub primary: Client,
     pub stream: String,
-    /// Folder for their databases.
+    /// The directory for the database snapshots of both clusters.
     pub folder: PathBuf,
 }
 
 impl RejoinOptions {
-    /// One of the two, as other verbs see a standby.
+    /// Wraps either cluster as the standby of a `Clusters`, to reuse its login and record helpers.
     pub(super) fn of(&self, cluster: &Client) -> Clusters {
         Clusters::of_standby(cluster.clone(), self.stream.clone())
     }

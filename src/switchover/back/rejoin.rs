@@ -1,4 +1,5 @@
-//! Opens the old primary for our writes, and brings it to the state of the new one. IO.
+//! The second phase of `switch --back`: unfreezes the old primary, makes it a standby, and installs
+//! a snapshot of the new primary in it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,33 +34,35 @@ pub struct RejoinReport {
     pub standby: ClusterId,
     #[serde(serialize_with = "as_text")]
     pub primary: ClusterId,
-    /// Up to where in the primary's log the standby holds everything.
+    /// The index in the primary's log up to which the standby is complete.
     pub index: RaftIndex,
     pub revision: Revision,
     /// The data that only the old primary had.
     pub lost: Surplus,
-    /// Where that is.
+    /// The path of the saved database that contains the `lost` data.
     pub saved: Option<PathBuf>,
-    /// Revisions of the primary that were made anew, one by one.
+    /// The number of the primary's revisions that were replayed one by one.
     pub revisions: usize,
     pub keys_written: usize,
     pub keys_deleted: usize,
     /// The standby keeps the primary's revisions.
     pub is_aligned: bool,
     pub users_without_password: Vec<String>,
-    /// A client still writes to it.
+    /// True if another client still writes to the standby.
     pub has_other_writers: bool,
     pub steps: Vec<Done>,
 }
 
-/// Clients that were not moved try again and again.
+/// How long to watch for writes of other clients. Clients that were not moved retry continuously,
+/// so a short time is enough.
 const OTHERS_WRITE_WITHIN: Duration = Duration::from_secs(1);
 
 impl RejoinOptions {
-    /// Makes the old primary the standby of the new one. Data that only it has is lost.
+    /// Makes the old primary the standby of the new one. Data that only the old primary has is
+    /// lost.
     ///
     /// # Errors
-    /// [`Fatal`]; the same command goes on.
+    /// [`Fatal`]; running the same command again resumes the rejoin.
     pub async fn rejoin(
         &self,
         found: OldPrimary,
@@ -80,7 +83,7 @@ impl RejoinOptions {
             report.steps = steps.into_done();
             return Ok(report);
         }
-        // The slow step comes first, so that clients have little time to write to the old primary.
+        // Do the slow step first, so that clients have little time to write to the old primary.
         let (file, target) = Box::pin(self.fetch()).await?;
         let index = target.index;
         steps.done(format!(
@@ -95,7 +98,8 @@ impl RejoinOptions {
         Ok(report)
     }
 
-    /// Tells the instances of every stream from the old primary not to freeze it again.
+    /// Deletes the guard key of every stream promoted from the old primary, so that running
+    /// instances do not freeze the old primary again.
     async fn release_guards(&self, old: ClusterId) -> Result<(), Fatal> {
         let (_, mut new, _) = self.of(&self.primary).let_in().await?;
         for stream in stream_names(new.cluster()).await? {
@@ -118,7 +122,7 @@ impl RejoinOptions {
         Ok((file, target))
     }
 
-    /// Lets the old primary take writes, and notes in the same moment that it is a standby.
+    /// Unfreezes the old primary, and immediately records in it that it is a standby.
     async fn open(&self, task: Task, steps: &mut Steps<'_>) -> Result<(), Fatal> {
         let (client, keys) = self.as_ourselves().await?;
         let old = client.connect(Role::STANDBY.called("old primary")).await?;
@@ -147,7 +151,8 @@ impl RejoinOptions {
         Ok(())
     }
 
-    /// As the user that a syncer will be: a promotion may have put another one in its place.
+    /// Logs in to the old primary as the user that `run` will use. An earlier promotion may have
+    /// replaced that user, in which case it is restored first.
     async fn as_ourselves(&self) -> Result<(Client, Etcd), Fatal> {
         let old = self.of(&self.standby);
         let (client, mut keys, _) = old.let_in().await?;
@@ -201,7 +206,7 @@ impl RejoinOptions {
             let stored = keys.read(&checkpoint).await?;
             looks.push((revision, stored.map(|stored| stored.mod_revision)));
         }
-        // A syncer that was started already moves the checkpoint.
+        // If the checkpoint changed too, the writer is an etcd-syncer instance that already runs.
         Ok(matches!(looks.as_slice(), [before, after] if before.0 < after.0 && before.1 == after.1))
     }
 }

@@ -1,4 +1,5 @@
-//! The data that only the old primary has, written after the new one last heard from it. Pure.
+//! Computes the writes on the old primary that were never replicated to the new one. `switch
+//! --back` lists them before it overwrites them. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,21 +7,22 @@ use crate::pipeline::resolve::{AuthState, DigestKey, PrimaryState, Role, User};
 use crate::pipeline::scope::Scope;
 use crate::text::Escape as _;
 
-/// Keys by name, without values.
+/// The unreplicated changes, by name and without values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Surplus {
-    /// Created or changed.
+    /// Keys that were created or changed.
     pub written: Vec<String>,
     pub deleted: Vec<String>,
-    /// Gone with their leases, which no client renewed there.
+    /// The number of keys that were deleted because no client renewed their lease on the old
+    /// primary.
     pub expired: usize,
     /// Users and roles that were changed.
     pub users: Vec<String>,
 }
 
 impl Surplus {
-    /// `known` is the old primary as the new one knew it when it took over. `ours` are users of
-    /// this program.
+    /// `known` is the old primary's state as the new primary's ledger recorded it at the promotion.
+    /// `ours` lists etcd-syncer's own users, which are ignored.
     #[must_use]
     pub fn of(old: &PrimaryState, known: &PrimaryState, scope: &Scope, ours: &[String]) -> Self {
         let mut surplus = Self::default();
@@ -45,7 +47,7 @@ impl Surplus {
         surplus
     }
 
-    /// True if discarding it loses nothing. Keys whose lease expired do not count.
+    /// True if overwriting the old primary loses nothing. Keys whose lease expired do not count.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.written.is_empty() && self.deleted.is_empty() && self.users.is_empty()
@@ -54,7 +56,7 @@ impl Surplus {
 
 fn changed(old: &AuthState, known: &AuthState, key: &DigestKey, ours: &[String]) -> Vec<String> {
     let is_same_user = |one: &User, other: &User| {
-        // Of a password that was set in the clear the ledger keeps nothing.
+        // The ledger keeps nothing of a plaintext password, so such a password cannot be compared.
         let digest = |user: &User| user.password.to_digest("", key);
         one.roles == other.roles && (other.password.was_clear() || digest(one) == digest(other))
     };
@@ -82,7 +84,7 @@ mod tests {
     use crate::etcd::ids::{LeaseId, Revision};
     use crate::pipeline::resolve::{KeyMeta, Login, Password, Position, ResolverSettings, Rules};
 
-    /// Keys with their values and leases.
+    /// Builds a state from keys, each with its value and lease id, and users, each with one role.
     fn state(keys: &[(&str, &str, i64)], users: &[(&str, &str)]) -> PrimaryState {
         let settings = ResolverSettings {
             digest_key: DigestKey::new(&[7; 32]),
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_old_primary_has_is_told_from_what_ran_out() {
+    fn unreplicated_writes_are_distinguished_from_expired_keys() {
         let known = [
             ("a", "1", 0),
             ("b", "1", 0),

@@ -1,4 +1,5 @@
-//! The differences between the keys of the standby, the primary and the ledger. Pure.
+//! Compares pages of keys from the standby, the primary and the ledger, and collects the
+//! differences for the report of `check`. Pure.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +15,19 @@ use crate::text::Escape as _;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Only the primary has it.
+    /// Only the primary has the key.
     Missing,
-    /// Only the standby has it.
+    /// Only the standby has the key.
     Extra,
     Value,
-    /// It is attached to a lease of the standby, with which it would vanish.
+    /// The key is attached to a lease in the standby, and would be deleted when that lease expires.
     Leased,
-    /// The ledger has another revision, version or lease of it than the primary: decisions based on
-    /// these may be wrong, too.
+    /// The ledger has a different revision, version or lease for the key than the primary, so
+    /// entries that were evaluated against the ledger may have had the wrong effect too.
     Ledger,
 }
 
-/// Examples of each kind.
+/// The maximum number of example keys for each kind of difference.
 const EXAMPLES_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -35,20 +36,20 @@ pub struct Differences(BTreeMap<Kind, Listed>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 struct Listed {
     count: u64,
-    /// Keys as the standby names them, without values.
+    /// Keys under their names in the standby, without values.
     examples: Vec<String>,
 }
 
-/// A key of the primary, as the standby names it.
+/// A key of the primary, under its name in the standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) name: Bytes,
-    /// Empty if only keys were asked for.
+    /// Empty for a keys-only request.
     pub(super) value: Bytes,
     pub(super) created: Revision,
     pub(super) modified: Revision,
     pub(super) version: i64,
-    /// None if only keys were asked for: etcd 3.7 leaves it out then.
+    /// `None` for a keys-only request, because etcd 3.7 omits the lease in that response.
     pub(super) lease: Option<LeaseId>,
 }
 
@@ -61,7 +62,7 @@ impl Row {
 }
 
 impl Differences {
-    /// Compares keys with their values, both ascending.
+    /// Compares keys and values. Both slices must be sorted by key.
     pub(super) fn compare(&mut self, primary: &[Row], standby: &[KeyValue]) {
         for pair in merge_join_by(primary, standby, |a, b| a.name.cmp(&b.key)) {
             match pair.left_and_right() {
@@ -91,7 +92,8 @@ impl Differences {
         }
     }
 
-    /// Compares the ledger's keys with the primary's at the same revision, both ascending.
+    /// Compares the ledger's keys with the primary's at the same revision. Both slices must be
+    /// sorted by key.
     pub(super) fn compare_known(&mut self, known: &[(Bytes, Bytes, KeyMeta)], primary: &[Row]) {
         for pair in merge_join_by(known, primary, |a, b| a.0.cmp(&b.name)) {
             match pair.left_and_right() {
@@ -116,13 +118,13 @@ impl Differences {
         self.0.is_empty()
     }
 
-    /// True if the writer of the stream can mend some of them.
+    /// True if the stream's writer can repair some of the differences.
     #[must_use]
     pub fn are_mendable(&self) -> bool {
         self.0.keys().any(|kind| *kind != Kind::Ledger)
     }
 
-    /// Kind, count and examples.
+    /// Yields each kind of difference with its count and example keys.
     pub fn iter(&self) -> impl Iterator<Item = (Kind, u64, &[String])> {
         let found = self.0.iter();
         found.map(|(kind, found)| (*kind, found.count, found.examples.as_slice()))
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_is_told_from_the_others() {
+    fn each_kind_of_difference_is_detected() {
         let primary = ["a", "b", "d", "e", "g"].map(|name| row(name, "1"));
         let same = ["a", "b", "d", "e", "g"].map(|key| there(key, "1", 0));
         let mut differences = Differences::default();
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_that_is_wrong_is_no_matter_of_the_standby() {
+    fn ledger_differences_are_reported_and_not_repairable() {
         let digest: Digest = DigestKey::new(&[0; 32]).digest(b"");
         let meta = KeyMeta {
             created: Revision(2),

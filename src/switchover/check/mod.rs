@@ -1,12 +1,15 @@
-//! `check`: compares the standby with the primary while clients write. IO.
+//! Implements `etcd-syncer check`: compares the standby with the primary while clients write. The
+//! submodules read pages, classify differences, compare leases and users, and run `--quick` and
+//! `--repair`.
 //!
-//! A part of the standby is read together with the checkpoint, which names the primary's revision
-//! that it belongs to. The same part of the primary is read at that revision. So every mismatch is
-//! a real difference, and neither side has to pause. Neither side keeps its history for long: each
-//! part has a pair of revisions of its own.
+//! Each page of the standby is read together with the checkpoint, which contains the primary's
+//! revision for that page. The same range of the primary is then read at that revision. Every
+//! mismatch is therefore a real difference, and neither cluster has to pause. Either cluster may
+//! compact at any time, so each page uses its own pair of revisions.
 //!
-//! A quick comparison takes no value from the primary. The ledger has digests of the standby's
-//! values, and the revisions that wrote them on the primary, which the primary tells with its keys.
+//! A quick comparison reads no values from the primary. The ledger has a digest of each of the
+//! standby's values and the primary's revisions that wrote it, and the primary returns those
+//! revisions in a keys-only response.
 
 mod difference;
 mod quick;
@@ -43,7 +46,7 @@ pub struct CheckOptions {
     pub standby: Client,
     pub primary: Client,
     pub stream: String,
-    /// Take no values from the primary.
+    /// Read no values from the primary.
     pub quick: bool,
     /// The limit on the read rate, for each cluster.
     pub bytes_per_second_max: Option<u64>,
@@ -52,26 +55,26 @@ pub struct CheckOptions {
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct CheckReport {
     pub keys: u64,
-    /// How many there are, about: all keys of the primary.
+    /// The approximate total for the progress bar: the number of all keys in the primary.
     #[serde(skip)]
     pub expected: u64,
     pub bytes: u64,
     pub leases: usize,
-    /// The primary's revision that was looked at last.
+    /// The primary's revision at which the last page was compared.
     pub revision: i64,
     /// The primary's latest revision at that time.
     pub latest_revision: i64,
     pub differences: Differences,
-    /// Keys of a shared scope in whose place another writer's key stands.
+    /// The number of keys in a shared scope that another writer's key shadows.
     pub shadowed: usize,
-    /// Users and roles that differ, in words.
+    /// Descriptions of the users and roles that differ.
     pub users: Vec<String>,
-    /// The differences between the ledger and the primary, in words. Only a new snapshot repairs
-    /// them.
+    /// Descriptions of the differences between the ledger and the primary. Only a new snapshot
+    /// repairs them.
     pub ledger: Vec<Message>,
-    /// Why leases and users were not compared, if so.
+    /// The reason why leases and users were not compared, if they were not.
     pub not_compared: Option<String>,
-    /// The differences before the standby was repaired, if it was.
+    /// The differences from before the repair, if a repair ran.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
     #[serde(skip)]
@@ -80,16 +83,18 @@ pub struct CheckReport {
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Repaired {
-    /// Who wrote.
+    /// Who did the repair: the running instance, or this command.
     pub by: &'static str,
     pub differences: Differences,
     pub users: Vec<String>,
 }
 
-/// The primary's revision may be compacted, or not have reached the member that is asked.
+/// Attempts for each page. The checkpoint's revision may be compacted in the primary, or the
+/// queried member may not have applied it yet.
 const ATTEMPTS_MAX: u32 = 20;
 const WAIT: Duration = Duration::from_millis(100);
-/// The keys of one entry may be there or not while they are deleted.
+/// How long to wait for a large deletion to finish. While it runs, the keys of that entry may or
+/// may not exist in the standby.
 const DELETED_WITHIN: Duration = Duration::from_secs(60);
 const DELETION: &str = "the end of a large deletion";
 const UNDER_WAY: &str = "a running syncer finishes it";
@@ -100,13 +105,13 @@ impl CheckReport {
         self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
     }
 
-    /// True if the writer of the stream can mend something.
+    /// True if the stream's writer can repair some of the differences.
     #[must_use]
     pub fn is_mendable(&self) -> bool {
         self.differences.are_mendable() || !self.users.is_empty()
     }
 
-    /// True if only a snapshot of the primary can make it right.
+    /// True if only a snapshot of the primary can repair the differences.
     #[must_use]
     pub fn needs_snapshot(&self) -> bool {
         let mut kinds = self.differences.iter();
@@ -115,8 +120,8 @@ impl CheckReport {
 }
 
 impl CheckOptions {
-    /// Compares all keys in the stream's scope, leases, users and roles; `show` hears how far it
-    /// is.
+    /// Compares all keys in the stream's scope, then leases, users and roles. `show` is called with
+    /// the progress after each page.
     pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
         Box::pin(self.check_after(None, show)).await
     }
@@ -156,7 +161,7 @@ impl CheckOptions {
                     .ledger
                     .extend(texts(state.ledger).into_iter().map(Message::from));
             }
-            // Said already.
+            // The damaged ledger is already in the report.
             Err(error) if error.exit == Exit::CannotResume => {}
             Err(error) if error.exit == Exit::CannotTell => {
                 report.not_compared = Some(error.to_string());
@@ -167,7 +172,7 @@ impl CheckOptions {
         Ok(report)
     }
 
-    /// Repairs the differences in `found`, and compares once more.
+    /// Repairs the differences in `found`, and compares again.
     pub async fn repair(
         &self,
         found: CheckReport,
@@ -191,10 +196,11 @@ struct Both<'a> {
     primary: Reader,
     standby: Reader,
     scope: Scope,
-    /// The ledger's state, with keys that have no lease only in a quick comparison. None if the
-    /// ledger is damaged.
+    /// The ledger's state. It includes keys without a lease only in a quick comparison. `None` if
+    /// the ledger is damaged.
     known: Option<RecordedState>,
-    /// The record of its checkpoint, until another one is found there.
+    /// The encoded checkpoint at which the ledger was read. Cleared once a newer checkpoint is
+    /// seen.
     latest: Option<Bytes>,
 }
 
@@ -203,7 +209,8 @@ impl<'a> Both<'a> {
         let most = options.bytes_per_second_max;
         let primary = Reader::open(Role::PRIMARY, &options.primary, most).await?;
         let mut standby = Reader::open(Role::STANDBY, &options.standby, most).await?;
-        // Only for the progress bar: our user may have no right to keys out of scope.
+        // Only for the progress bar. This may fail: the user may lack permission for keys out of
+        // scope.
         let (_, keys) = primary.cluster().size().await.unwrap_or_default();
         report.expected = u64::try_from(keys).unwrap_or_default();
         let key = reserved::checkpoint_key(&options.stream);
@@ -238,7 +245,7 @@ impl<'a> Both<'a> {
         Ok(both)
     }
 
-    /// Reads the ledger as it is now.
+    /// Reads the current ledger.
     async fn load(&mut self) -> Result<(), Fatal> {
         let wanted = if self.options.quick {
             Wanted::Everything
@@ -295,7 +302,8 @@ impl<'a> Both<'a> {
             report.latest_revision = self.primary.latest.0;
             report.differences.compare(&rows, &page.keys);
             if let Some(known) = &self.known {
-                // Those that have not changed since the ledger was read.
+                // Leases are compared only for keys that have not changed since the ledger was
+                // read.
                 let old = rows
                     .iter()
                     .filter(|row| row.modified <= known.checkpoint.revision);
@@ -310,7 +318,7 @@ impl<'a> Both<'a> {
     }
 }
 
-/// The lease that a key has by the ledger.
+/// The lease of a key according to the ledger.
 fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
     let key = scope.to_primary(name);
     let meta = key.and_then(|key| state.key(&key));

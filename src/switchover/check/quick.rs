@@ -1,8 +1,8 @@
-//! Compares keys without a value of the primary: the standby with the ledger, and the ledger with
-//! the primary. IO.
+//! Implements `check --quick`, which reads no values from the primary: it compares the standby with
+//! the ledger, and the ledger with the primary.
 //!
-//! All are read at the revisions to which the ledger belongs. Once those are compacted, it is read
-//! again, and the rest is compared with that.
+//! Both clusters are read at the revisions that correspond to the ledger. If either revision is
+//! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
 use super::reader::{Page, Unread, bytes_of};
 use super::{ATTEMPTS_MAX, Both, CheckReport, WAIT};
@@ -61,8 +61,9 @@ impl Both<'_> {
         Ok(())
     }
 
-    /// The next page as it is now, if the ledger was read at the latest checkpoint: any new write
-    /// there is another client's. Otherwise the pager stays where it is.
+    /// Reads the next page at the current revision, provided that the checkpoint has not changed
+    /// since the ledger was read: any newer write in that page is then another client's. Otherwise
+    /// returns `None` and leaves the pager unchanged.
     async fn newest(&mut self, pager: &mut Pager) -> Result<Option<Page>, Unread> {
         let Some(latest) = &self.latest else {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! A cluster that is read for long: where one member fails, another one goes on. IO.
+//! Reads a cluster page by page for `check`, with retries and a rate limit. If a member fails, the
+//! read continues on another member.
 
 use std::time::{Duration, Instant};
 
@@ -17,30 +18,30 @@ use crate::replica::standby::KeyValue;
 use crate::replica::standby::shared::Copies;
 
 pub(super) const PAGE_SIZE: PageSize = PageSize::adaptive(64);
-/// How long one question is repeated.
+/// How long one request is retried.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A cluster, and how fast it is read.
+/// A rate-limited reader of one cluster.
 pub(super) struct Reader {
     cluster: Cluster,
     pace: Pace,
-    /// Read in the place of the keys of a shared scope.
+    /// Set for a shared scope: the stream's private copies are read instead of the keys themselves.
     pub(super) copies: Option<Copies>,
-    /// The cluster's revision at the last answer.
+    /// The cluster's revision in the last response.
     pub(super) latest: Revision,
 }
 
 pub(super) enum Unread {
-    /// The revision is compacted, or has not come yet: another one may do.
+    /// The revision is compacted or still in the future. A read at another revision may succeed.
     Revision(String),
     Failed(Fatal),
 }
 
 pub(super) struct Page {
     pub(super) keys: Vec<KeyValue>,
-    /// The range of which these are all keys.
+    /// The range that this page covers completely.
     pub(super) range: KeyRange,
-    /// The limit of its request.
+    /// The key limit of the request for this page.
     limit: usize,
 }
 
@@ -51,7 +52,7 @@ impl Reader {
         bytes_per_second_max: Option<u64>,
     ) -> Result<Self, Fatal> {
         Ok(Self {
-            // Each attempt asks for less.
+            // The client must not retry: `ask` does, with a smaller limit each time.
             cluster: Box::pin(client.cluster(role, Duration::ZERO).connected()).await?,
             pace: Pace {
                 bytes_per_second_max,
@@ -67,7 +68,8 @@ impl Reader {
         &self.cluster
     }
 
-    /// Sends the pager's next request, with a lower limit after each failure. None at the end.
+    /// Sends the pager's next request, and retries with a lower limit after each failure. Returns
+    /// `None` after the last page.
     async fn ask<T>(
         &mut self,
         pager: &mut Pager,
@@ -88,7 +90,7 @@ impl Reader {
             if texts.iter().any(|text| failure.reason().contains(text)) {
                 return Err(Unread::Revision(failure.reason().to_owned()));
             }
-            // After any failure: the response may have been too large for the network.
+            // Shrink after any failure: the response may have been too large for the network.
             let is_too_large = pager.shrink() && matches!(failure, Failure::TooLarge(_));
             let helps = is_too_large || failure.suggests_another_endpoint();
             let what = format!("keys of the {}", self.cluster.role().name);
@@ -102,8 +104,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// The next page as it is now, and the value of another key at the same revision. None at the
-    /// end.
+    /// Reads the next page at the current revision, and the value of the key `other` in the same
+    /// transaction. Returns `None` after the last page.
     pub(super) async fn page_with(
         &mut self,
         pager: &mut Pager,
@@ -127,7 +129,7 @@ impl Reader {
         Ok(Some((self.page(pager, &request, answer).await, other)))
     }
 
-    /// The next page as it was at a revision. None at the end.
+    /// Reads the next page at `revision`. Returns `None` after the last page.
     pub(super) async fn page_at(
         &mut self,
         pager: &mut Pager,
@@ -142,8 +144,8 @@ impl Reader {
         })
     }
 
-    /// The primary's keys for a page of the standby, as they were at a revision and under their
-    /// names there; without values if those are not wanted.
+    /// Reads the primary's keys for a page of the standby at `revision`, and maps them to their
+    /// names in the standby. Values are read only if `has_values` is set.
     pub(super) async fn rows(
         &mut self,
         scope: &Scope,
@@ -203,7 +205,7 @@ impl Reader {
             .map_or_else(|| range.clone(), |copies| copies.range(range))
     }
 
-    /// Moves the pager past a response, and waits as the rate limit requires.
+    /// Advances the pager past a response, and waits as the rate limit requires.
     async fn page(
         &mut self,
         pager: &mut Pager,
@@ -238,7 +240,7 @@ pub(super) fn bytes_of(keys: &[KeyValue]) -> usize {
     keys.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
-/// Keeps the load below a limit.
+/// Limits the read rate.
 struct Pace {
     bytes_per_second_max: Option<u64>,
     since: Instant,

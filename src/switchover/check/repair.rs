@@ -1,8 +1,8 @@
-//! Has a standby mended by the writer of its stream: the process that runs, or this one if none
-//! does. IO.
+//! Implements `check --repair`: asks the running instance to repair the standby, or takes the
+//! stream's lock and does the repair itself if no instance is running.
 //!
-//! No other process may: the correct value of a key changes with each batch, and only the writer
-//! knows the standby's state at the moment its own transaction is applied.
+//! Only the stream's writer may repair. The correct value of a key changes with each batch, and
+//! only the writer knows the standby's state at the moment its own transaction is applied.
 
 use std::time::{Duration, Instant};
 
@@ -22,14 +22,15 @@ use crate::replica::standby::{Etcd, Leases, Standby};
 use crate::replica::{Claimable, Shown, temporary_stray_file};
 use crate::switchover::stream;
 
-/// How long a running process may take, beside the time for reading everything.
+/// How long a running instance may take, in addition to the time for reading all keys.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES_PER_SECOND: u64 = 5 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
 impl CheckOptions {
-    /// Mends a standby of so many bytes; who did it.
+    /// Repairs the standby, and returns a description of who did the repair. `bytes` is the size of
+    /// the compared data, which extends the timeout.
     pub(super) async fn mend(&self, bytes: u64) -> Result<&'static str, Fatal> {
         let mut standby = etcd(&self.standby).await?;
         let is_running = standby.is_granted(lease_of(&self.stream)).await;
@@ -41,7 +42,8 @@ impl CheckOptions {
         Ok("this command, as no syncer was running")
     }
 
-    /// Asks the running process, and waits until it is done.
+    /// Requests a repair by writing the repair key, and waits until the running instance deletes
+    /// it.
     async fn ask_writer(&self, standby: &mut Etcd, bytes: u64) -> Result<(), Fatal> {
         let key = reserved::repair_key(&self.stream);
         let cluster = self.standby.connect(Role::STANDBY).await?;
@@ -64,7 +66,7 @@ impl CheckOptions {
         Err(Fatal::new(Exit::Failed, message))
     }
 
-    /// Takes the place of a syncer for as long as it takes.
+    /// Takes the stream's lock like an instance of `run`, and holds it during the repair.
     async fn write(&self) -> Result<(), Fatal> {
         let stop = CancellationToken::new();
         let wanted = lock::Wanted {

@@ -1,5 +1,5 @@
-//! In a shared scope the primary is compared with the stream's copies. This compares those with
-//! the keys that clients see. IO.
+//! The extra step of `check` for a shared scope. The main pass compares the primary with the
+//! stream's private copies; this step compares those copies with the keys that clients see.
 
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
-//! Compares the state that has no revision: leases, users and roles. Pure but for
-//! [`CheckOptions::state`].
+//! The part of `check` that compares the state without revisions: leases, users and roles. Only
+//! [`CheckOptions::state`] and its helpers do I/O.
 //!
-//! No call returns them as of one moment. If nothing was written to the primary while it was asked,
-//! its answers are those of each of these moments, and one comparison will do. Otherwise the
-//! primary and then the standby, once it is past that, are asked three times: a state that is the
-//! same each time held in between, too.
+//! etcd has no call that returns this state as of one moment. If no client wrote to the primary
+//! while it was queried, the responses are consistent and one comparison is enough. Otherwise the
+//! primary is queried, then the standby once it has caught up, up to three times. A difference
+//! counts only if it is identical in every round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,32 +28,32 @@ use crate::text::Escape as _;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
-    /// Leases of the primary.
+    /// The number of leases in the primary.
     pub(super) leases: usize,
     /// The differences between the standby and the primary.
     pub(super) standby: BTreeSet<Finding>,
     /// The differences between the ledger and the primary.
     pub(super) ledger: BTreeSet<Finding>,
-    /// Set if no client wrote to the primary meanwhile.
+    /// Set if no client wrote to the primary during the comparison.
     pub(super) quiet: Option<Quiet>,
 }
 
-/// Entries of the primary after the first of these, up to the second, that are nothing but our own
-/// questions: a standby that has the first has all.
+/// A range of the primary's log, after the first index and up to the second, that contains only the
+/// queries of `check` itself. A standby that has reached the first index is complete.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quiet(RaftIndex, RaftIndex);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Finding {
     pub(super) text: String,
-    /// The content on both sides: if it changes, that is a different finding.
+    /// The content on both sides. If it changes between rounds, the finding is a different one.
     content: String,
 }
 
-/// Comparisons until something counts as different.
+/// The number of rounds in which a difference must persist before it is reported.
 const ROUNDS: u32 = 3;
 const BETWEEN: Duration = Duration::from_secs(1);
-/// How long a question is repeated.
+/// How long a request is retried.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 impl State {
@@ -62,17 +62,18 @@ impl State {
     }
 }
 
-/// How many of the primary's entries up to an index the ledger has.
+/// How much of the primary's log, up to a given index, the ledger contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reached {
     All,
-    /// Those wait for the next one with a revision.
+    /// Entries without a revision may be missing: they are written with the next entry that has
+    /// one.
     ButEntriesWithoutRevision,
 }
 
 impl CheckOptions {
-    /// Compares leases, users and roles of the primary with those of the standby and of its ledger.
-    /// `quiet` is from the last comparison.
+    /// Compares the primary's leases, users and roles with those of the standby and its ledger.
+    /// `quiet` is the result of the previous comparison.
     pub(super) async fn state(&self, quiet: Option<Quiet>) -> Result<State, Fatal> {
         let mut found = Box::pin(self.state_once(quiet)).await?;
         for _ in 1..ROUNDS {
@@ -113,13 +114,13 @@ impl CheckOptions {
         let users = Box::pin(read_users(&mut asked)).await;
         let users = users.map_err(unread("primary"))?;
         let last = primary.index().await?;
-        // Each question about users is an entry.
+        // etcd sends each query about users and roles through raft, so each adds a log entry.
         let questions = u64::try_from(2 + users.users.len() + users.roles.len());
         let are_ours = last.0.checked_sub(before.0) == questions.ok();
         let is_quiet = are_ours && (before == first || quiet.is_some_and(|one| one.1 == before));
         let mut standby = etcd(&self.standby).await?;
         let reached = self.reach(&primary, &mut standby, first).await?;
-        // The question whether the stream is alive was an entry, too.
+        // The liveness probe added a log entry too.
         let last = RaftIndex(last.0 + u64::from(reached == Reached::ButEntriesWithoutRevision));
         let known = Box::pin(known(&mut standby, &self.stream, Wanted::Leases)).await?;
         let mut state = State {
@@ -127,7 +128,7 @@ impl CheckOptions {
             ledger: differing_leases(&leases, &known.state, reached),
             ..State::default()
         };
-        // Those of the standby are its own otherwise.
+        // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
             let ledger = store_of(known.state.auth());
@@ -152,7 +153,8 @@ impl CheckOptions {
         Ok(state)
     }
 
-    /// Waits until the standby has this entry of the primary, or all that it needs a revision for.
+    /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
+    /// entries that create no revision.
     async fn reach(
         &self,
         primary: &Cluster,
@@ -179,19 +181,19 @@ impl CheckOptions {
     }
 }
 
-/// A way to write the standby, at the first endpoint that answers.
+/// Connects to the standby at the first endpoint that responds.
 pub(super) async fn etcd(client: &Client) -> Result<Etcd, Fatal> {
     let etcd = client.open();
     Box::pin(etcd.cluster().reach()).await?;
     Ok(etcd)
 }
 
-/// A lease with its keys, fit to be compared.
+/// A lease's TTL and keys, summarized for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Leased {
     ttl: i64,
     keys: usize,
-    /// The sum of the keys' hashes, as etcd does not name them in order.
+    /// The sum of the keys' hashes, because etcd returns a lease's keys in no particular order.
     digest: u64,
 }
 
@@ -210,7 +212,8 @@ impl Leased {
     }
 }
 
-/// A lease without keys comes and goes without a revision, so the ledger may learn of it later.
+/// Granting or revoking a lease without keys creates no revision, so the ledger may record it late.
+/// Such leases are compared only if the ledger has all entries.
 fn differing_leases(
     primary: &BTreeMap<LeaseId, Leased>,
     known: &PrimaryState,
@@ -257,9 +260,10 @@ fn store_of(auth: &AuthState) -> Store {
     }
 }
 
-/// Compares rights, not how they are written down. The user `ours` is not the primary's.
+/// Compares effective permissions, not their stored form. Skips `ours`, etcd-syncer's own user,
+/// which is not replicated from the primary.
 fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> BTreeSet<Finding> {
-    // A role that does not exist gives no right.
+    // A role that does not exist grants no permission.
     let exists = |role: &&String| *role == ROOT || primary.roles.contains_key(*role);
     let roles_of = |store: &Store, name: &String| {
         let roles = store.users.get(name)?.iter().filter(exists);
@@ -284,7 +288,7 @@ fn differing_users(primary: &Store, other: &Store, ours: &str, place: &str) -> B
         let roles = |store| roles_of(store, name).map(|roles| format!("{roles:?}"));
         compare("user", name, roles(primary), roles(other));
     }
-    // It may do everything whether it is there or not.
+    // Role root permits everything, whether or not it exists as a role.
     let roles: BTreeSet<&String> = primary.roles.keys().chain(other.roles.keys()).collect();
     for name in roles.into_iter().filter(|name| *name != ROOT) {
         let permissions = |store: &Store| {
@@ -307,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_compared_and_our_own_user_is_left_out() {
+    fn effective_permissions_are_compared_except_for_own_user() {
         let may = |kind, key: &'static str| Permission {
             kind,
             key: key.into(),

@@ -1,4 +1,4 @@
-//! The file that is made: whole or not there, and for its owner only. IO.
+//! Writes the output file of `seed` atomically, readable only by its owner.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -13,7 +13,7 @@ use crate::snapshot::{self, Contents, DbFile, SeedError};
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Makes sure that nothing is lost by writing it.
+/// Fails if `output` exists, unless `overwrite` is set.
 pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     if !overwrite && output.symlink_metadata().is_ok() {
         let message = format!(
@@ -25,13 +25,13 @@ pub(super) fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// A file beside `output` that is gone as soon as it is closed.
+/// Creates an anonymous temporary file in the directory of `output`.
 pub(super) fn unnamed(output: &Path) -> Result<File, Fatal> {
     tempfile::tempfile_in(folder(output)).map_err(|error| failed(output, &error))
 }
 
-/// Writes the database of a standby, and the hash with which a saved snapshot ends; how many bytes
-/// that is.
+/// Writes the standby's database, followed by the hash that `etcdutl snapshot restore` expects at
+/// the end of a saved snapshot. Returns the file's size in bytes.
 pub(super) fn write(
     output: &Path,
     overwrite: bool,

@@ -1,13 +1,14 @@
-//! `seed`: the database of a standby that begins where its primary is, with the same revisions. IO.
+//! Implements `etcd-syncer seed`: builds a database from which an aligned standby is restored, with
+//! the primary's keys and revisions. The submodule writes the output file.
 //!
 //! ```text
 //! primary --snapshot--+
-//!                     +--> its keys, checkpoint, ledger --> file --`snapshot restore`--> standby
+//!                     +--> keys, checkpoint, ledger --> file --`snapshot restore`--> standby
 //! saved snapshot -----+
 //! ```
 //!
-//! A stream that finds its checkpoint in the standby goes on from there, so nothing else is needed:
-//! the standby is one from its first moment on.
+//! The file contains a checkpoint, so the restored cluster is a standby from its first start, and
+//! `run` resumes from that checkpoint without any further step.
 
 mod file;
 
@@ -37,16 +38,16 @@ pub struct SeedOptions {
     pub source: SourceKind,
     pub stream: String,
     pub output: PathBuf,
-    /// It may be there already.
+    /// Overwrite `output` if it exists.
     pub overwrite: bool,
 }
 
-/// A state of the primary.
+/// The source of the primary's state.
 #[derive(Clone, Debug)]
 pub enum From {
-    /// That of now.
+    /// A new snapshot of the running primary.
     Primary(Box<Client>),
-    /// That of a saved snapshot, which does not tell of which cluster it is.
+    /// A saved snapshot. The file does not record its cluster id.
     Saved { file: PathBuf, cluster: ClusterId },
 }
 
@@ -57,15 +58,15 @@ pub struct SeedReport {
     pub stream: String,
     #[serde(serialize_with = "as_text")]
     pub primary: ClusterId,
-    /// Where the stream goes on.
+    /// The position in the primary's log from which the stream resumes.
     pub index: RaftIndex,
     pub term: Term,
-    /// That of primary and standby.
+    /// The revision of both the primary and the standby at that position.
     pub revision: Revision,
     pub keys: usize,
     pub leases: usize,
     pub users: usize,
-    /// Where the primary's voters serve each other, and clients.
+    /// The peer URLs and the client URLs of the primary's voters.
     pub primary_peer_urls: Vec<String>,
     pub primary_endpoints: Vec<String>,
 }
@@ -74,7 +75,7 @@ impl SeedOptions {
     /// Writes the database.
     ///
     /// # Errors
-    /// [`Fatal`]; there is no file then, or the one of before.
+    /// [`Fatal`]; no file is created then, and an existing file is left unchanged.
     pub async fn seed(&self) -> Result<SeedReport, Fatal> {
         file::check(&self.output, self.overwrite)?;
         let (source, origin) = match &self.from {
@@ -115,7 +116,8 @@ impl SeedOptions {
         Ok(DatabaseOrigin::of(primary.id))
     }
 
-    /// A watch uses the endpoints that it was given: a managed service may advertise others.
+    /// A watch source keeps the configured endpoints, because a managed service may advertise
+    /// others.
     fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
         match (&self.from, self.source) {
             (From::Primary(client), SourceKind::Watch) => client.endpoints.clone(),
