@@ -1,5 +1,5 @@
-//! Generates the message types from the definitions beside it, without calling `protoc`, and tables
-//! of their fields for `src/etcd/schema.rs`. Names the commit, too.
+//! The build script. Generates the message types from the `.proto` files without calling `protoc`,
+//! and the field tables that `Schema` uses to detect unknown fields. Also records the git commit.
 
 mod commit;
 
@@ -46,7 +46,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(folder.join("schema.rs"), tables)?;
     prost_build::Config::new()
         .bytes(["."])
-        // These hold values and secrets; `src/pb.rs` says how they may be shown.
+        // These contain values and secrets, so they have hand-written `Debug` implementations.
         .skip_debug([
             ".etcdpb.PutRequest",
             ".etcdpb.Compare",

@@ -1,18 +1,19 @@
-//! Finds out from which commit the program is built, also where `cargo install --git` builds it.
+//! Determines the git commit for the build script, including under `cargo install --git`.
 
 use std::path::Path;
 use std::process::Command;
 
 const NAME: &str = "ETCD_SYNCER_COMMIT";
-/// The sources of the program.
+/// The paths that affect the binary.
 const SOURCES: [&str; 4] = ["src", "proto", "Cargo.toml", "Cargo.lock"];
-/// Digits of a commit that git shows at least.
+/// The minimum length of an abbreviated commit id in git.
 const SHORT: usize = 7;
 
-/// Sets the variable for the compiler, unless it is set already. It is empty outside of a checkout.
+/// Sets the variable for the compiler. A value from the environment takes precedence; outside a
+/// checkout the value is empty.
 pub(crate) fn tell() {
     println!("cargo:rerun-if-env-changed={NAME}");
-    // A later commit of the same sources needs no build.
+    // A later commit that leaves these paths unchanged needs no rebuild.
     for path in SOURCES {
         println!("cargo:rerun-if-changed={path}");
     }
@@ -22,7 +23,7 @@ pub(crate) fn tell() {
     println!("cargo:rustc-env={NAME}={commit}");
 }
 
-/// The commit in short, and whether the sources are still as they are in it.
+/// The abbreviated commit id, with a suffix if the sources have uncommitted changes.
 fn checked_out() -> Option<String> {
     let commit = git(&["rev-parse", "--short", "HEAD"])?;
     let changes = git(&[&["status", "--porcelain", "--"], &SOURCES[..]].concat())?;
@@ -33,7 +34,7 @@ fn checked_out() -> Option<String> {
     })
 }
 
-/// The commit of a plain clone, as cargo makes it also where there is no git to ask.
+/// Reads the commit id from `.git` directly, as cargo can clone without git being installed.
 fn cloned() -> Option<String> {
     let folder = Path::new(".git");
     let head = std::fs::read_to_string(folder.join("HEAD")).ok()?;
@@ -44,7 +45,7 @@ fn cloned() -> Option<String> {
     commit.get(..SHORT).map(str::to_owned)
 }
 
-/// The output of git for this folder, and never for the repository of another project around it.
+/// Runs git on this directory's repository, never on that of an enclosing project.
 fn git(arguments: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
     git.args(["--no-optional-locks", "--git-dir=.git", "--work-tree=."]);

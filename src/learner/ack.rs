@@ -1,16 +1,21 @@
-//! Holds acknowledgements back until their entries are durable in the standby. Pure.
+//! Withholds `RaftNode`'s acknowledgements until their entries are durable in the standby (rule
+//! H16). Pure.
 //!
-//! raft acknowledges an append as soon as it holds the entries. We hold them in memory only, and a
-//! leader of 3.6 or later never recovers from a member that lost entries that it acknowledged. So
-//! each acknowledgement passes this gate, which lowers it to the durable index, and whenever that
-//! rises the gate yields the acknowledgement that was held back.
+//! raft-rs acknowledges an append as soon as it has the entries, but here they are only in memory.
+//! From etcd 3.6 on, a leader never resends entries that a member has acknowledged, so losing them
+//! is unrecoverable. The gate therefore lowers each acknowledgement to the durable index, and
+//! yields the withheld acknowledgement when that index advances. A leader accepts such partial
+//! acknowledgements, whereas a rejection would make it resend entries.
 //!
-//! Once the primary counts us as a voter its writes wait for us, so the gate is opened. It is never
-//! closed again: such a member must be removed.
+//! If this member becomes a voter, the primary's writes wait for it, so the gate is opened. It is
+//! never closed again: such a member must be removed.
+//!
+//! # Source
+//! raft v3.6.0 `tracker/progress.go` MaybeDecrTo.
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
-/// An acknowledgement that may be sent: everything up to `index` is durable.
+/// An acknowledgement that is safe to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     pub to: MemberId,
@@ -32,9 +37,9 @@ pub struct AckGate {
 struct Matched {
     leader: MemberId,
     term: Term,
-    /// Highest index at which our log is known to agree with this leader's.
+    /// The highest index at which the local log is known to match this leader's.
     index: RaftIndex,
-    /// Highest index acknowledged to this leader.
+    /// The highest index acknowledged to this leader.
     told: RaftIndex,
 }
 
@@ -54,13 +59,13 @@ impl AckGate {
         self.durable
     }
 
-    /// The highest index ever acknowledged by this process, to whichever leader.
+    /// The highest index that this instance has acknowledged to any leader.
     #[must_use]
     pub fn acknowledged(&self) -> RaftIndex {
         self.acknowledged
     }
 
-    /// Holds nothing back from now on; returns the acknowledgement that is due.
+    /// Stops withholding acknowledgements, and returns the one that is now due.
     pub fn open(&mut self) -> Option<Ack> {
         self.is_open = true;
         self.due()
@@ -101,10 +106,10 @@ impl AckGate {
         self.note(ack)
     }
 
-    /// The standby now holds everything up to `index`; returns the acknowledgement that is due.
+    /// Advances the durable index, and returns the acknowledgement that is now due.
     ///
     /// # Panics
-    /// If the durable index would fall.
+    /// If `index` is below the durable index.
     pub fn release(&mut self, index: RaftIndex) -> Option<Ack> {
         assert!(
             index >= self.durable,
@@ -115,7 +120,7 @@ impl AckGate {
         self.due()
     }
 
-    /// The acknowledgement that has become possible since the last one.
+    /// Returns an acknowledgement if more can be acknowledged than last time.
     fn due(&mut self) -> Option<Ack> {
         let limit = self.limit();
         let matched = self.matched.as_mut()?;
@@ -172,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_starts_from_what_it_matched_itself() {
+    fn new_leader_resets_the_matched_index() {
         let mut gate = AckGate::new(RaftIndex(5));
         gate.hold(A, Term(2), RaftIndex(9));
         assert_eq!(gate.hold(B, Term(3), RaftIndex(6)), ack(B, 3, 5));
@@ -180,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_gate_holds_nothing_back() {
+    fn open_gate_acknowledges_immediately() {
         let mut gate = AckGate::new(RaftIndex(5));
         assert_eq!(gate.open(), None, "no leader was heard");
         let mut gate = AckGate::new(RaftIndex(5));
@@ -191,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn before_any_leader_there_is_nothing_to_say() {
+    fn no_ack_is_due_without_a_leader() {
         let mut gate = AckGate::new(RaftIndex(0));
         assert_eq!(gate.release(RaftIndex(3)), None);
     }
 
     #[test]
     #[should_panic(expected = "the durable index fell")]
-    fn the_durable_index_never_falls() {
+    fn decreasing_the_durable_index_panics() {
         AckGate::new(RaftIndex(5)).release(RaftIndex(4));
     }
 }

@@ -1,8 +1,9 @@
-//! Sends the learner's answers to the primary, and decides when to stay silent. IO.
+//! The part of the learner's task that sends responses to the primary, decides when to withhold
+//! them, and cancels snapshot requests that stay open too long. IO.
 //!
-//! A leader sends almost nothing to a silent member, and compacts its log regardless of it. So we
-//! stay silent while the standby is stuck. Only an open snapshot request makes a leader keep its
-//! log; module `patience` limits that.
+//! A leader sends almost nothing to a member that does not respond, and compacts its log regardless
+//! of that member's progress. So the learner stops responding while the standby accepts no writes.
+//! Only an open snapshot request makes a leader retain its log; see `LeaderWait` for that limit.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,9 @@ use crate::peer::Received;
 use crate::peer::kind::MessageKind;
 use crate::peer::stats::Channel;
 
-/// How long answers are withheld from a leader whose stream we do not read yet. Once answered, it
-/// POSTs its backlog, drops all but 64 messages, and starts over.
+/// How long to withhold responses from a leader whose msgapp stream is not connected. After a
+/// response the leader would POST its backlog, overflow its pipeline queue of 64 messages, and
+/// start over.
 const DETACHED_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How often open snapshot requests are checked.
@@ -61,8 +63,8 @@ impl Learner {
         }
     }
 
-    /// False while a leader's heartbeats show that it does not get our answers. They go by another
-    /// connection then.
+    /// Returns false while the leader's heartbeats show that acknowledgements are not reaching it,
+    /// and then switches to a new connection.
     pub(super) fn is_heard(&mut self, now: Instant, message: &Message) -> bool {
         let is_heartbeat = message.r#type == MessageKind::Heartbeat.number();
         if is_heartbeat && self.unheard.note_heartbeat(now, message) {
@@ -73,8 +75,8 @@ impl Learner {
         !self.unheard.is_late()
     }
 
-    /// Answers a covered snapshot once it is durable. Before that, the leader would continue from
-    /// the durable index, which its log no longer holds, and send the snapshot again.
+    /// Completes a covered snapshot's request once its index is durable. Any earlier, the leader
+    /// would continue from the durable index, which it has compacted, and send the snapshot again.
     pub(super) fn answer_covered(&mut self) {
         let LearnerState::Following(buffer) = &self.state else {
             return;
@@ -94,7 +96,9 @@ impl Learner {
         *self.is_voter.borrow()
     }
 
-    /// If we are a voter, keeps the primary's writes from waiting for the standby.
+    /// If this member is a voter, keeps the primary's writes from waiting for the standby.
+    /// Acknowledges immediately while the buffer keeps up; otherwise stops replicating, and lets
+    /// the transport acknowledge and discard everything.
     pub(super) fn serve_as_voter(&mut self) {
         if !*self.is_voter.borrow_and_update() {
             return;
@@ -127,7 +131,7 @@ impl Learner {
             let wait = LeaderWait {
                 lasted: now.saturating_duration_since(snapshot.began()),
                 database_bytes: snapshot.database.bytes(),
-                // A leader that is answered would send it again at once.
+                // A leader that receives responses would resend a cancelled snapshot immediately.
                 is_answered: self.covered.as_ref() == Some(snapshot),
             };
             if let Some(why) = patience::end(wait, stuck, bytes_per_second) {
@@ -136,13 +140,13 @@ impl Learner {
         }
     }
 
-    /// When to look again.
+    /// When to check the open snapshot requests next, if there are any.
     pub(super) fn poll_waits(&self) -> Option<Instant> {
         let mut waits = self.waits();
         waits.next().map(|_| Instant::now() + LOOK_PERIOD)
     }
 
-    /// Snapshots whose leaders wait for an answer.
+    /// The snapshots whose leaders are still waiting for a response.
     fn waits(&self) -> impl Iterator<Item = &Received> {
         let installing = match &self.state {
             LearnerState::Installing(installing) => [&installing.snapshot, &installing.newer],
@@ -152,7 +156,7 @@ impl Learner {
         all.filter(|snapshot| snapshot.cancelled().is_none())
     }
 
-    /// Our average receive rate, as an estimate of the primary's write rate.
+    /// The average receive rate, as an estimate of the primary's write rate.
     fn bytes_per_second(&self, now: Instant) -> u64 {
         let stats = self.transport.stats();
         let bytes = stats.bytes_received(Channel::MsgApp) + stats.bytes_received(Channel::Post);

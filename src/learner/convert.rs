@@ -1,8 +1,8 @@
-//! Between etcd's raft messages and raft-rs's. Pure.
+//! Converts between etcd's raft messages (`raftpb`) and those of raft-rs, for `RaftNode`. Pure.
 //!
-//! The two share field numbers up to 12 and the names of the first nineteen message types. They
-//! differ in fields 13 to 16 and in the numbers of conf-change types, so nothing is ever decoded
-//! with the other side's definitions: every field is copied by hand.
+//! The two share field numbers up to 12 and message types 0 to 18. They differ in fields 13 to 16
+//! and in the numbers of conf change types (rule H17). So neither side's bytes are ever decoded
+//! with the other's definitions: every field is copied explicitly.
 //!
 //! | conf change | etcd | raft-rs |
 //! | --- | --- | --- |
@@ -20,7 +20,7 @@ use crate::peer::kind::MessageKind;
 pub enum ConvertError {
     #[error("a learner does not exchange raft messages of type {0}")]
     MessageType(u32),
-    /// etcd writes entries of type 0 and 1 only.
+    /// etcd writes only types 0 (normal) and 1 (conf change), never `ConfChangeV2`.
     #[error("entry {index} has the unknown type {entry_type}")]
     EntryType { index: u64, entry_type: u32 },
 }
@@ -55,7 +55,7 @@ pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, Conv
     })
 }
 
-/// Without data: raft itself does not look at it.
+/// Omits the snapshot's data, which raft does not read.
 fn snapshot_to_raft(metadata: raftpb::SnapshotMetadata) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let raft_metadata = snapshot.mut_metadata();
@@ -99,7 +99,8 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
     })
 }
 
-/// Copies only the fields that etcd reads: not raft-rs's fields 13 to 16, nor the commit index.
+/// Copies only the fields that etcd reads from a response. The commit index is omitted, and so are
+/// raft-rs's fields 13 to 16: etcd 3.6 drops the stream on raft-rs's field 14.
 pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, ConvertError> {
     let r#type = u32::try_from(message.msg_type as i32).unwrap_or(u32::MAX);
     let answers = [MessageKind::AppResp, MessageKind::HeartbeatResp];
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_and_local_types_have_no_counterpart() {
+    fn votes_and_local_message_types_are_rejected() {
         let taken = [MessageKind::App, MessageKind::Heartbeat, MessageKind::Snap];
         let taken = taken.map(MessageKind::number);
         for r#type in (0..30).filter(|kind| !taken.contains(kind)) {
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn only_answers_leave() {
+    fn only_responses_are_converted_for_sending() {
         let mut message = eraftpb::Message {
             msg_type: eraftpb::MessageType::MsgAppendResponse,
             request_snapshot: 9,

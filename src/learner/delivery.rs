@@ -1,4 +1,4 @@
-//! The learner's output, in the order of the primary's log.
+//! What the learner delivers to the raft source for the replica, in the order of the primary's log.
 
 use std::sync::Arc;
 
@@ -10,23 +10,23 @@ use crate::pipeline::CommittedEntry;
 
 #[derive(Debug)]
 pub enum Delivery {
-    /// Each entry comes once, in order. They count against the learner's limit in bytes until they
-    /// are durable.
+    /// Committed entries, each delivered once and in order. They count against the learner's
+    /// receive limit until they are durable.
     Entries(Vec<CommittedEntry>),
-    /// The leader has compacted entries that we lack. The standby must become a copy of this
-    /// database; entries continue from there.
+    /// The leader has compacted entries that the learner needs. The standby must become a copy of
+    /// this database; entries then continue after its index.
     Snapshot {
         database: Arc<SpoolFile>,
         at: Cut,
         installed: Installed,
     },
-    /// The standby was between two states, and the leader sends its log from the first entry. The
-    /// standby must be emptied for it.
+    /// The standby is not at a consistent index, and the leader is sending its log from the first
+    /// entry instead of a snapshot. The standby must be emptied first.
     Beginning(Installed),
 }
 
-/// Tells the learner that the installation is done. No entries are delivered until then, and none
-/// ever if this is dropped.
+/// Notifies the learner that the installation has finished. No entries are delivered until then;
+/// dropping this value stops the learner.
 #[derive(Debug)]
 pub struct Installed(pub(super) oneshot::Sender<()>);
 

@@ -1,14 +1,15 @@
-//! Errors on the primary's side that stop a stream.
+//! Errors in the primary's raft messages that halt replication, with their remedies.
 
 use super::history::NewHistory;
 use super::{convert, membership};
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::text::{Command, Message, ToMessage, message};
 
-/// None of these is worth a retry.
+/// All of these are permanent; a retry does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LearnerError {
-    /// We once acknowledged more than we hold now.
+    /// The leader's match index is beyond the local log: acknowledged entries were lost (rule H16).
+    /// From etcd 3.6 on, the leader does not resend them.
     #[error("{}", self.to_message())]
     LeaderBelievesMore {
         leader: MemberId,

@@ -1,19 +1,20 @@
-//! Is the primary's history still the one that the standby was made from? Pure; the time is an
+//! Detects that the primary no longer has the history that the standby was replicated from. Used by
+//! `ReceiveBuffer` for each message, and by the raft source at start-up. Pure; the time is an
 //! argument.
 //!
 //! A primary that was restored from a backup, or rebuilt from one member, often keeps its cluster
 //! id, while its log restarts or continues from an earlier entry. Entries of that log must not be
 //! applied to the standby. The signs are:
 //!
-//! - it never had the member that we were;
-//! - it has another term at an index that we applied, or another entry (see module `overlap`);
-//! - its leader's log keeps ending before our applied index (briefly is fine: older messages may
-//!   still be in flight);
-//! - a leader of a past term is heard for longer than a deposed leader can last; a single voter is
-//!   never deposed. If a newer leader is heard too, a copy of the primary is running.
+//! - the primary never had the member id in the checkpoint;
+//! - it has a different term at an applied index, or a different entry (see `Overlap`);
+//! - its leader's log keeps ending before the applied index (briefly is normal, because older
+//!   messages may still be in flight);
+//! - a leader of an old term keeps sending for longer than a deposed leader can. A single voter is
+//!   never deposed. If a newer leader is sending too, a copy of the primary is running.
 //!
-//! Member ids are never reused, and a cluster remembers removed ids for ever. So a cluster that
-//! knows our former id has the history in which we were a member, and continuing is safe.
+//! Member ids are never reused, and a cluster remembers removed ids permanently. So a cluster that
+//! knows the learner's former id has the history that included it, and resuming is safe.
 //!
 //! # Source
 //! etcd 3.7.1 `etcdutl/snapshot/v3_snapshot.go` saveDB,
@@ -26,7 +27,7 @@ use crate::etcd::pb::raftpb::Message;
 use crate::peer::former::MemberHistory;
 use crate::peer::kind::MessageKind;
 
-/// Evidence that the primary has another history.
+/// Evidence that the primary has a different history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NewHistory {
     #[error("a process of this stream found that out at index {index}")]
@@ -65,8 +66,8 @@ pub enum NewHistory {
     },
 }
 
-/// We were member `former` when the checkpoint was written at `index`; `known` is the primary's
-/// record of that id.
+/// Checks the history by member id. `former` is the learner's id in the checkpoint at `index`, and
+/// `known` is the primary's record of that id.
 #[must_use]
 pub fn of_members(
     us: MemberId,
@@ -80,33 +81,33 @@ pub fn of_members(
 /// How long a leader's older messages may stay in flight.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
-/// A leader that was replaced notices it within two election timeouts, of 50 s at most.
+/// A deposed leader steps down within two election timeouts, each at most 50 s in etcd.
 const REPLACED_MAX: Duration = Duration::from_secs(100);
 
-/// Doubts about the leaders that are heard.
+/// Tracks signs of a different history that are conclusive only if they persist.
 #[derive(Debug, Default)]
 pub(super) struct HistoryDoubts {
-    /// When a leader of a past term was first and last heard.
+    /// The times of the first and the latest message from a leader of an old term.
     lower_term: Option<(Instant, Instant)>,
     is_lower_last: bool,
-    /// Since when all logs ended too early.
+    /// Since when the leader's log has appeared to end before the applied index.
     shorter_log: Option<Instant>,
 }
 
 impl HistoryDoubts {
-    /// True if the leader that was heard last may have another history.
+    /// Whether the most recent leader may have a different history.
     pub(super) fn any(&self) -> bool {
         self.is_lower_last || self.shorter_log.is_some()
     }
 
-    /// True if no leader's log reaches our applied index. A leader repeats an unanswered append, so
-    /// it keeps showing where its log ends.
+    /// Whether the leader's log appears to end before the applied index. Its appends should then be
+    /// ignored: a leader repeats an unacknowledged append, which keeps showing where its log ends.
     pub(super) fn is_shorter(&self) -> bool {
         self.shorter_log.is_some()
     }
 
-    /// Checks an append or a heartbeat. `ours` is the highest term of any leader so far. Fails once
-    /// another history is certain.
+    /// Checks an append or a heartbeat. `ours` is the highest leader term so far. Fails once a
+    /// different history is certain.
     pub(super) fn note(
         &mut self,
         now: Instant,
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_id_tells_whether_the_history_is_ours() {
+    fn unknown_former_member_id_means_a_new_history() {
         let (former, us, index) = (MemberId(7), MemberId(8), RaftIndex(5));
         let other = NewHistory::NeverOurs { former, index };
         for (us, known, expected) in [
@@ -187,9 +188,9 @@ mod tests {
         }
     }
 
-    /// Entries up to index 100 of term 5 are applied; each row is heard twice a second.
+    /// Entries up to index 100 of term 5 are applied. Each row's messages arrive twice a second.
     #[test]
-    fn a_doubt_counts_if_it_lasts() {
+    fn only_persistent_signs_mean_a_new_history() {
         use MessageKind::{App, Heartbeat};
         let (applied, ours) = (RaftIndex(100), Term(5));
         let shorter = NewHistory::ShorterLog {
@@ -206,7 +207,7 @@ mod tests {
         for (heard, ends) in [
             (vec![message(App, 5, (100, 90))], None),
             (vec![message(App, 6, (40, 100))], None),
-            // A heartbeat's commit index is capped at the entries that the leader believes we hold.
+            // A heartbeat's commit index is capped at the leader's match index for the learner.
             (vec![message(Heartbeat, 6, (0, 0))], None),
             (vec![message(App, 6, (50, 60))], Some((2, shorter))),
             (
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_is_never_replaced() {
+    fn lower_term_is_conclusive_sooner_with_a_single_voter() {
         let (start, ours) = (Instant::now(), (RaftIndex(100), Term(5)));
         let beat = message(MessageKind::Heartbeat, 4, (0, 0));
         for (has_one_voter, ends) in [(false, false), (true, true)] {

@@ -1,21 +1,21 @@
-//! How long the oldest entry that the standby lacks has been waiting. Pure; the time is an
-//! argument.
+//! Measures replication lag for the learner's status: the age of the oldest committed entry that is
+//! not yet in the standby. Pure; the time is an argument.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::etcd::ids::RaftIndex;
 
-/// Remembers when the commit index passed which values.
+/// Records when the commit index reached each value.
 #[derive(Debug, Default)]
 pub(crate) struct LagClock {
-    /// Commit index and when it was first heard of; both rise.
+    /// Commit indexes and when each was first seen; both ascending.
     passed: VecDeque<(RaftIndex, Instant)>,
     durable: RaftIndex,
 }
 
-/// Rises closer together than this share one place. Bounds the memory of a day's lag to 140 MB in
-/// theory, and to a few kilobytes in a stream that keeps up.
+/// Updates closer together than this share one slot. That bounds the memory for a day of lag to
+/// about 200 MB in theory; without lag it is a few kilobytes.
 const RESOLUTION: Duration = Duration::from_millis(10);
 
 impl LagClock {
@@ -26,14 +26,14 @@ impl LagClock {
         }
     }
 
-    /// The primary's commit index is known to be `commit`.
+    /// Records the primary's commit index.
     pub(crate) fn note(&mut self, now: Instant, commit: RaftIndex) {
         let known = self.passed.back().map_or(self.durable, |(index, _)| *index);
         if commit <= known {
             return;
         }
         match self.passed.back_mut() {
-            // The earlier time is kept: a lag is never understated.
+            // Keep the earlier time, so that the lag is never understated.
             Some((index, at)) if now.saturating_duration_since(*at) < RESOLUTION => *index = commit,
             _ => self.passed.push_back((commit, now)),
         }
@@ -45,7 +45,7 @@ impl LagClock {
         self.passed.drain(..passed);
     }
 
-    /// Since when the oldest entry that the standby lacks is known to be committed.
+    /// Since when the oldest entry missing from the standby has been known to be committed.
     pub(crate) fn behind_since(&self) -> Option<Instant> {
         self.passed.front().map(|(_, at)| *at)
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_missing_entry_tells_the_lag() {
+    fn lag_is_the_age_of_the_oldest_missing_entry() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let mut clock = LagClock::new(RaftIndex(5));

@@ -1,5 +1,5 @@
-//! The log that raft-rs reads: entries received and not yet delivered, and the terms of all others.
-//! In memory only, because the standby is the learner's disk.
+//! The raft-rs `Storage` behind `RaftNode`: entries that are received but not yet delivered, and
+//! the terms of all others. It is in memory only, because the standby acts as the learner's disk.
 
 use std::collections::VecDeque;
 
@@ -9,22 +9,22 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{RaftIndex, Term};
 
-/// Where a log was cut: it holds nothing up to this index.
+/// The position after which a log starts: that of a checkpoint or a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cut {
-    /// 0 for a log that begins with the cluster.
+    /// 0 for a log that starts with the cluster's first entry.
     pub index: RaftIndex,
-    /// Of the entry there.
+    /// The term of the entry at `index`.
     pub term: Term,
-    /// Of the same entry; unknown after a snapshot.
+    /// The fingerprint of the entry at `index`; unknown after a snapshot.
     pub fingerprint: Option<Fingerprint>,
-    /// Voters and learners of the primary as of that index; empty at index 0, where the first
-    /// entries fill it.
+    /// The primary's voters and learners at `index`. Empty at index 0, where the bootstrap conf
+    /// changes fill it.
     pub members: ConfState,
 }
 
-/// Entries leave it when they are delivered; raft-rs never asks a follower for them again. Their
-/// terms stay, so that a leader's history can be compared with ours at any index.
+/// Entries are dropped once delivered, as raft-rs never reads them again on a follower. Their terms
+/// are kept, so that a leader's history can be compared at any index.
 #[derive(Debug)]
 pub(crate) struct MemoryLog {
     initial: RaftState,
@@ -52,12 +52,12 @@ impl MemoryLog {
         self.terms.last
     }
 
-    /// The term at `index`, also of entries long delivered; None before the cut and after the end.
+    /// The term at `index`, including for delivered entries. `None` outside the log.
     pub(crate) fn term_at(&self, index: RaftIndex) -> Option<Term> {
         self.terms.at(index)
     }
 
-    /// Adds entries; one at a known index replaces it and everything after it.
+    /// Appends entries. An entry at an existing index replaces that entry and all later ones.
     ///
     /// # Panics
     /// If the entries leave a gap, which raft-rs never does.
@@ -129,21 +129,21 @@ impl Storage for MemoryLog {
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // Only a leader or a voter in an election asks for this, and we are neither.
+        // raft-rs calls this only to send a snapshot, which a learner never does.
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
 }
 
-/// Terms of all indexes from the point where the log was cut. Costs 16 bytes per change of leader.
+/// The terms of all indexes since the start of the log, run-length encoded: 16 bytes per term.
 #[derive(Debug)]
 struct TermRuns {
-    /// First index of each run of equal terms, ascending; the first run begins at the cut.
+    /// The first index of each run of equal terms, ascending, from the start of the log.
     runs: Vec<(RaftIndex, Term)>,
     last: RaftIndex,
 }
 
 impl TermRuns {
-    /// A log that is cut at `index`, whose term is known, and holds nothing after it.
+    /// An empty log that starts after `index`, whose term is `term`.
     fn new(index: RaftIndex, term: Term) -> Self {
         Self {
             runs: vec![(index, term)],
@@ -151,7 +151,7 @@ impl TermRuns {
         }
     }
 
-    /// None before the cut and after the last entry.
+    /// `None` before the start of the log and after its last entry.
     fn at(&self, index: RaftIndex) -> Option<Term> {
         if index > self.last {
             return None;
@@ -160,7 +160,7 @@ impl TermRuns {
         self.runs.get(after.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// Notes an entry; a known index is replaced together with everything after it.
+    /// Records an entry. An existing index is replaced, and all later ones are dropped.
     fn put(&mut self, index: RaftIndex, term: Term) {
         self.runs.retain(|(first, _)| *first < index);
         if self.runs.last().is_none_or(|(_, current)| *current != term) {

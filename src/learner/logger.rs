@@ -1,9 +1,8 @@
-//! Forwards the log of raft-rs to ours.
+//! Forwards the `slog` output of raft-rs to `tracing`.
 
 use slog::{Drain, Level, Logger, OwnedKVList, Record};
 
-/// A logger for raft-rs. Everything below warnings is logged at debug level: raft-rs logs each
-/// message that it rejects.
+/// Levels below warning are mapped to debug, because raft-rs logs every message that it rejects.
 pub(crate) fn logger() -> Logger {
     Logger::root(Forward, slog::o!())
 }

@@ -1,10 +1,11 @@
-//! Follows the primary's membership through the conf changes in its log. Pure.
+//! Tracks the primary's membership through the conf changes in its log, for `RaftNode` and for
+//! replaying WAL files. Pure.
 //!
-//! etcd commits a conf change first and validates it when applying it, so a refused one stays in
-//! the log and does nothing. The rules of that validation are repeated here. One cannot be: since
-//! 3.6 the number of learners is limited by a flag of each member, which is not in the log. With
-//! its default of 1, as in all releases before, a second learner is refused. So one is remembered
-//! until it is promoted, which proves that it was added, and counts for nothing until then.
+//! etcd commits a conf change first and validates it at apply time, so a refused change stays in
+//! the log as a no-op. This module repeats that validation, with one exception: since 3.6 the
+//! number of learners is limited by `--max-learners`, which is not in the log. With the default of
+//! 1, as in all earlier versions, a second learner is refused. So a second learner is remembered,
+//! but counts as a member only once it is promoted, which proves that it was added.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/membership/cluster.go`, `ValidateConfigurationChange` (3.4 to 3.7).
@@ -23,14 +24,14 @@ use crate::etcd::pb::raftpb;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
     Added(Member),
-    /// A learner beside another one: added only if the primary allows several.
+    /// A learner added while another exists. Takes effect only if `--max-learners` allows it.
     SecondLearner(MemberId),
     /// A learner became a voter.
     Promoted(MemberId),
     Removed(MemberId),
-    /// Its peer URLs changed.
+    /// The member's peer URLs changed.
     Updated(MemberId, Vec<String>),
-    /// etcd refused the change when it applied it, for this reason.
+    /// etcd refused the change at apply time, for this reason.
     Refused(&'static str),
 }
 
@@ -38,7 +39,7 @@ pub enum MemberChange {
 pub enum MembershipError {
     #[error("conf change at index {index} has the unknown type {kind}")]
     Kind { index: RaftIndex, kind: u32 },
-    /// The member inside is not the JSON that etcd writes.
+    /// The context is not the member JSON that etcd writes.
     #[error("conf change at index {index} has no readable member")]
     Context { index: RaftIndex },
     #[error("conf change at index {index} cannot be decoded")]
@@ -50,11 +51,11 @@ pub enum MembershipError {
 pub struct Membership {
     members: BTreeMap<MemberId, Member>,
     removed: BTreeSet<MemberId>,
-    /// Second learners, which etcd may have added or refused.
+    /// Second learners, which etcd may have either added or refused.
     unsure: BTreeMap<MemberId, Member>,
 }
 
-/// The member inside a conf change, as etcd writes it.
+/// The JSON in a conf change's context, as etcd writes it.
 #[derive(Deserialize)]
 struct Context {
     #[serde(flatten)]
@@ -64,7 +65,7 @@ struct Context {
 }
 
 impl Membership {
-    /// `group` is raft's configuration at the cut; `members` supplies the URLs that are known.
+    /// `group` is raft's configuration at the start of the log; `members` supplies the known URLs.
     pub fn new(members: impl IntoIterator<Item = Member>, group: &eraftpb::ConfState) -> Self {
         let mut known: BTreeMap<MemberId, Member> = members
             .into_iter()
@@ -96,7 +97,7 @@ impl Membership {
         self
     }
 
-    /// The members, ascending.
+    /// The members, sorted by id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
@@ -110,7 +111,8 @@ impl Membership {
         eraftpb::ConfState::from((ids(false), ids(true)))
     }
 
-    /// Applies one conf change, as etcd does.
+    /// Applies one conf change as etcd does. The types are etcd's, not raft-rs's (rule H17): 0 adds
+    /// a voter or promotes a learner, 1 removes a member, 2 updates peer URLs, 3 adds a learner.
     pub fn apply(
         &mut self,
         index: RaftIndex,
@@ -203,7 +205,7 @@ impl Membership {
 }
 
 impl MemberChange {
-    /// The change for raft-rs; None where raft's configuration does not change.
+    /// The equivalent change for raft-rs; `None` if raft's configuration does not change.
     pub(crate) fn for_raft(&self) -> Option<eraftpb::ConfChange> {
         let (change_type, id) = match self {
             Self::Added(member) if member.is_learner => {
@@ -245,7 +247,8 @@ impl fmt::Display for MemberChange {
     }
 }
 
-/// Can these be the voters and learners of an etcd cluster? raft-rs panics over some that cannot.
+/// Checks that an etcd cluster can have this configuration. raft-rs panics on some invalid ones,
+/// and etcd never uses joint consensus.
 pub(crate) fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
     let mut seen = BTreeSet::new();
     let all = group.voters.iter().chain(&group.learners);
@@ -304,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_change_and_go() {
+    fn members_are_added_updated_promoted_and_removed() {
         let mut of = Membership::default();
         let voter = apply(
             &mut of,
@@ -345,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_refuses_does_nothing() {
+    fn changes_that_etcd_refuses_are_no_ops() {
         let mut of = Membership::new(
             [member(7, "http://a", false), member(8, "http://b", true)],
             &eraftpb::ConfState::default(),
@@ -392,7 +395,7 @@ mod tests {
         assert_eq!(of.members.len(), 1);
     }
 
-    /// The entry that `etcdctl member add --learner` leaves in the log when there is a learner.
+    /// `etcdctl member add --learner` leaves its entry in the log even if a learner already exists.
     #[test]
     fn a_second_learner_counts_only_once_it_is_promoted() {
         let us = member(7, "http://us", true);
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn etcds_numbers_are_not_raft_rs_numbers() {
+    fn conf_change_types_are_translated_for_raft_rs() {
         use eraftpb::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
         let url = vec!["http://a".to_owned()];
         for (change, raft) in [
@@ -435,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn members_known_only_by_id_are_members() {
+    fn members_known_only_by_id_can_be_promoted_and_removed() {
         let group = eraftpb::ConfState {
             voters: vec![7, 6],
             learners: vec![8],
@@ -452,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_raft_rs_would_choke_on_are_refused() {
+    fn invalid_conf_states_are_rejected() {
         let group = |voters: &[u64], learners: &[u64]| eraftpb::ConfState {
             voters: voters.to_vec(),
             learners: learners.to_vec(),
@@ -482,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_never_writes_is_an_error() {
+    fn unknown_type_and_invalid_context_are_errors() {
         let mut of = Membership::default();
         let index = RaftIndex(9);
         assert_eq!(

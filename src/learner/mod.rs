@@ -1,32 +1,36 @@
-//! A raft learner that holds its log in memory until the standby has it.
+//! A raft learner that keeps entries in memory until they are durable in the standby. The raft
+//! source runs it between the peer transport and the replica. This directory contains the learner's
+//! task, its raft-rs wrapper, buffering, and the checks for a restored primary.
 //!
 //! ```text
-//!              +--> Waiting (the standby is between two states)
+//!              +--> Waiting (the standby is not at a consistent index)
 //!              |       |
 //!   start -----+       | a snapshot, or the log from its first entry
 //!              |       v
-//!              |    Installing <-- a snapshot that our log does not cover --+
-//!              |       |                                                    |
-//!              |       v installed                                          |
-//!              +--> Following: entries are delivered, the durable index ----+
-//!                              comes back and is acknowledged
+//!              |    Installing <-- a snapshot beyond the learner's log -------+
+//!              |       |                                                      |
+//!              |       v installed                                            |
+//!              +--> Following: entries are delivered, and acknowledged once --+
+//!                              the standby reports them durable
 //! ```
 //!
-//! [`Learner`] is the task, and lives as long as the process. Its decisions are in pure modules:
-//! [`ReceiveBuffer`] checks, orders and limits messages, and [`RaftNode`] is raft.
+//! [`Learner`] is the task, and lives as long as the process. Its logic is in pure modules:
+//! [`ReceiveBuffer`] validates, reorders and limits messages, and [`RaftNode`] wraps raft-rs.
 //!
 //! The caller of [`RaftNode`] must, in this order:
 //!
-//! 1. Feed it each append and heartbeat ([`RaftNode::handle_message`]), appends in the order of
-//!    their index if possible.
-//! 2. After each input, take everything that [`RaftNode::poll_message`],
-//!    [`RaftNode::poll_committed`] and [`RaftNode::poll_event`] yield. Messages may be sent at
-//!    once: nothing in them speaks of an index above the durable one.
-//! 3. Once the standby holds the effects of the entries up to an index, say so
-//!    ([`RaftNode::handle_durable`]); that releases acknowledgements.
-//! 4. After any error send nothing more to the primary. An answer could be a false promise.
+//! 1. Pass it each append and heartbeat ([`RaftNode::handle_message`]), with appends in index order
+//!    if possible.
+//! 2. After each input, drain [`RaftNode::poll_message`], [`RaftNode::poll_committed`] and
+//!    [`RaftNode::poll_event`]. Messages may be sent immediately: they acknowledge no index above
+//!    the durable one.
+//! 3. Report each index up to which the standby has applied the entries
+//!    ([`RaftNode::handle_durable`]). This produces the withheld acknowledgements.
+//! 4. After any error, send nothing more to the primary. A response could acknowledge entries that
+//!    will never be durable.
 //!
-//! Deliberately absent: a clock tick, so it never campaigns; a vote, so it never elects.
+//! The node is never ticked, so it never campaigns. It never receives vote requests, so it never
+//! votes.
 
 mod ack;
 mod answers;

@@ -1,7 +1,9 @@
-//! The raft state of a learner: messages in, acknowledgements and committed entries out. Pure.
+//! Wraps raft-rs for `ReceiveBuffer`: takes messages, and yields acknowledgements and committed
+//! entries. Pure.
 //!
-//! This covers the cases that raft-rs leaves to its caller or panics on: it refuses messages that
-//! contradict our log, passes acknowledgements through the gate, and translates conf changes.
+//! The wrapper handles the cases that raft-rs leaves to its caller or panics on. It rejects
+//! messages that contradict the local log, limits acknowledgements to the durable index, and
+//! translates conf changes.
 
 use std::collections::VecDeque;
 
@@ -22,23 +24,24 @@ use crate::peer::kind::MessageKind;
 use crate::pipeline::CommittedEntry;
 use crate::pipeline::entry::Committed;
 
-/// How a snapshot relates to our log.
+/// How a snapshot relates to the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offered {
-    /// Our log covers it, so there is nothing to install. The leader goes on from its index once
-    /// everything up to there is durable.
+    /// The log already covers the snapshot, so there is nothing to install. The leader continues
+    /// from the snapshot's index once that index is durable.
     Covered,
-    /// Our log ends before it. This node can go no further; one that is cut at the snapshot can.
+    /// The log does not contain the snapshot's last entry. Install the snapshot, then create a new
+    /// node that starts at its index.
     Needed,
-    /// Its term has passed.
+    /// The message is from an old term.
     Stale,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Another leader, or the same one in a new term.
+    /// A new leader, or the same leader in a new term.
     Leader(MemberId, Term),
-    /// A conf change took effect or was refused, at this index.
+    /// A conf change at this index was applied or refused.
     Members(RaftIndex, MemberChange),
 }
 
@@ -48,7 +51,7 @@ pub struct RaftNode {
     gate: AckGate,
     membership: Membership,
     overlap: Overlap,
-    /// The end of the append that is being answered.
+    /// The last index of the append being processed, which caps the acknowledgement.
     shown: RaftIndex,
     leader: Option<(MemberId, Term)>,
     leader_commit: RaftIndex,
@@ -65,11 +68,12 @@ impl std::fmt::Debug for RaftNode {
 }
 
 impl RaftNode {
-    /// A learner whose log is cut at `cut`; everything up to there is durable in the standby.
+    /// Creates a node whose log starts after `cut`. All entries up to there must be durable in the
+    /// standby.
     ///
-    /// `members`: the primary's members as of the cut, as far as they are known; none when it
-    /// begins with the cluster. Of those that are only in the cut's voters and learners we do not
-    /// know the URLs, which matters only for conf changes that etcd refused because of them.
+    /// `members` are the primary's members at that index, as far as they are known, or empty when
+    /// starting from index 0. Members that appear only in the `ConfState` have no URLs. That
+    /// matters only for conf changes that etcd refused because a URL was in use.
     pub fn new(
         us: MemberId,
         cut: Cut,
@@ -115,13 +119,13 @@ impl RaftNode {
         self.log().last()
     }
 
-    /// The last index known to be committed and held here.
+    /// The last index that is both received and known to be committed.
     #[must_use]
     pub fn committed(&self) -> RaftIndex {
         RaftIndex(self.raw.raft.raft_log.committed)
     }
 
-    /// The highest commit index of any leader; it may be beyond our log.
+    /// The highest commit index received from any leader; may be beyond the local log.
     #[must_use]
     pub fn leader_commit(&self) -> RaftIndex {
         self.leader_commit
@@ -137,7 +141,7 @@ impl RaftNode {
         self.gate.acknowledged()
     }
 
-    /// From now on acknowledges entries before they are durable: we have been made a voter.
+    /// Starts acknowledging entries before they are durable. Call when this member becomes a voter.
     pub fn acknowledge_at_once(&mut self) {
         if let Some(ack) = self.gate.open() {
             self.messages.push_back(self.append_response(ack));
@@ -148,13 +152,13 @@ impl RaftNode {
         self.gate.is_open()
     }
 
-    /// True if no member can replace another one as leader.
+    /// Whether the primary has a single voter, which no other member can replace as leader.
     pub(super) fn has_one_voter(&self) -> bool {
         let voters = self.membership.members().filter(|m| !m.is_learner);
         voters.count() == 1
     }
 
-    /// The current leader, if one was heard, and the current term.
+    /// The leader of the current term, if it has sent a message, and the current term.
     #[must_use]
     pub fn leader(&self) -> (Option<MemberId>, Term) {
         let term = Term(self.raw.raft.term);
@@ -162,8 +166,8 @@ impl RaftNode {
         (current.map(|(leader, _)| leader), term)
     }
 
-    /// Takes a well-formed append or a heartbeat; false if it was ignored as stale. After an error
-    /// nothing may be sent to the primary.
+    /// Processes a well-formed append or heartbeat. Returns false if it was ignored because of an
+    /// old term. After an error, nothing may be sent to the primary.
     pub fn handle_message(&mut self, mut message: raftpb::Message) -> Result<bool, LearnerError> {
         if message.term < self.raw.raft.term {
             return Ok(false);
@@ -184,10 +188,11 @@ impl RaftNode {
         Ok(true)
     }
 
-    /// Takes a snapshot's message, without the snapshot's data.
+    /// Processes a `MsgSnap`, without the snapshot's data.
     ///
-    /// After the installation, a node cut at the snapshot's index takes the same message again,
-    /// which acknowledges it. After an error nothing may be sent to the primary.
+    /// After the installation, pass the same message to the new node, which acknowledges it. The
+    /// HTTP 204 alone is not enough: without a `MsgAppResp` the leader does not advance its match
+    /// index. After an error, nothing may be sent to the primary.
     pub fn handle_snapshot(&mut self, message: raftpb::Message) -> Result<Offered, LearnerError> {
         if message.term < self.raw.raft.term {
             return Ok(Offered::Stale);
@@ -219,10 +224,11 @@ impl RaftNode {
         self.drain_ready()
     }
 
-    /// The standby holds everything up to `index`, which releases acknowledgements.
+    /// Records that entries up to `index` are durable in the standby, and queues the
+    /// acknowledgement that was withheld.
     ///
     /// # Panics
-    /// If the durable index would fall, or pass the last entry yielded.
+    /// If `index` is below the durable index, or above the last committed entry.
     pub fn handle_durable(&mut self, index: RaftIndex) {
         assert!(
             index <= self.committed(),
@@ -237,7 +243,7 @@ impl RaftNode {
         self.messages.pop_front()
     }
 
-    /// The next committed entry; each comes once, in order.
+    /// The next committed entry. Each entry is returned once, in order.
     pub fn poll_committed(&mut self) -> Option<CommittedEntry> {
         self.committed.pop_front()
     }
@@ -250,8 +256,8 @@ impl RaftNode {
         self.raw.store()
     }
 
-    /// A heartbeat's commit index never exceeds the leader's match index for us. If it is beyond
-    /// our log, we have lost acknowledged entries.
+    /// A heartbeat's commit index never exceeds the leader's match index for the learner. If it is
+    /// beyond the local log, acknowledged entries were lost (rule H16), and raft-rs would panic.
     fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
         let (believed, last) = (RaftIndex(message.commit), self.last_index());
         if believed <= last {
@@ -264,7 +270,8 @@ impl RaftNode {
         })
     }
 
-    /// Entries committed here must be the same in every leader's log.
+    /// Entries that are committed locally must be identical in every leader's log. raft-rs panics
+    /// on a conflict, which a restored primary can cause.
     fn check_history(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
         let preceding = (RaftIndex(message.index), Term(message.log_term));
         let entries = message
@@ -290,8 +297,8 @@ impl RaftNode {
         Ok(self.overlap.check(leader, &message.entries)?)
     }
 
-    /// A snapshot must fit our committed history too: the same term at an index that we hold, and
-    /// no lower term beyond it.
+    /// A snapshot must also agree with the committed entries: it must have the same term at a known
+    /// index, and no lower term beyond the commit index.
     fn check_snapshot(
         &self,
         leader: MemberId,
@@ -314,7 +321,8 @@ impl RaftNode {
         }
     }
 
-    /// In the order that raft-rs requires: append entries, send messages, apply committed entries.
+    /// Uses the order that raft-rs requires: append entries, send messages, apply committed
+    /// entries.
     fn drain_ready(&mut self) -> Result<(), LearnerError> {
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
@@ -338,8 +346,9 @@ impl RaftNode {
         Ok(())
     }
 
-    /// raft acknowledges its whole log, which may be longer than that of a leader restored from old
-    /// files, so the index is capped at the end of the append.
+    /// Queues a response from raft-rs. raft-rs can acknowledge more than the append contained, and
+    /// so more than a leader restored from an old data directory has (rule H19). The index is
+    /// therefore capped at the end of the append, and then at the durable index (rule H16).
     fn answer(&mut self, message: eraftpb::Message) -> Result<(), LearnerError> {
         let message = convert::from_raft(message)?;
         if message.r#type == MessageKind::AppResp.number() && !message.reject {
@@ -405,8 +414,8 @@ impl RaftNode {
     }
 }
 
-/// Can a node be cut at this snapshot? [`RaftNode::handle_snapshot`] asks by itself; without a node
-/// it must be asked before the snapshot is installed.
+/// Checks that a node can start at this snapshot. [`RaftNode::handle_snapshot`] does so itself;
+/// without a node, call this before installing the snapshot.
 pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<(), LearnerError> {
     let Cut { index, members, .. } = cut_at(message);
     let leader = MemberId(message.from);
@@ -419,7 +428,7 @@ pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<
     Ok(())
 }
 
-/// Where the log is cut once the snapshot in this message is installed.
+/// Where the log starts once the snapshot in this message is installed.
 pub(super) fn cut_at(message: &raftpb::Message) -> Cut {
     let metadata = message.snapshot_metadata().cloned().unwrap_or_default();
     Cut {
@@ -437,11 +446,11 @@ fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
     }
 }
 
-/// Drops the entries up to `committed`, which we already have, if others follow.
+/// Removes the entries up to `committed` from an append, if it also contains later entries.
 ///
 /// raft ignores an append that starts below the commit index. That is harmless for a member that
-/// acknowledges its whole log, but our durable index may fall inside a message. A probing leader
-/// continues from there, and would not repeat the ignored entries.
+/// acknowledges its whole log, but the durable index can fall in the middle of a message. A probing
+/// leader continues from the acknowledged index, and would not resend the ignored entries.
 fn cut_below(message: &mut raftpb::Message, committed: RaftIndex) {
     let known = message.entries.partition_point(|e| e.index <= committed.0);
     if known == message.entries.len() {

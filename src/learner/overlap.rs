@@ -1,20 +1,22 @@
-//! Makes each leader show our last committed entry before anything after it is taken. Pure.
+//! Makes each new leader resend the learner's last committed entry, so that `RaftNode` can compare
+//! it before accepting later entries. Pure.
 //!
-//! raft assumes that index and term identify an entry. That fails when a member is restored from
-//! old files and wins the same term a second time.
+//! raft assumes that index and term identify an entry. That fails when a member is restored from an
+//! old data directory and wins the same term a second time.
 //!
 //! ```text
-//!   our log        .. 7  8  9  10            9 and 10 were lost, as by a failed upgrade
-//!   the leader     .. 7  8  9' 10' 11'       all of the same term
-//!                           ^
-//!                           a new leader sends from here, or from its end
+//!   learner   .. 7  8  9  10         the primary lost 9 and 10, as in a failed upgrade
+//!   leader    .. 7  8  9' 10' 11'    all of the same term
+//!                      ^
+//!                      a new leader sends from here, or from the end of its log
 //! ```
 //!
-//! A leader that starts after our last entry is asked once to include it. If we have already
-//! acknowledged more to that leader, it ignores the request.
+//! If a leader's first append starts after the last committed entry, it is rejected once, with a
+//! hint just before that entry. A leader whose match index already covers the entry does not go
+//! back to it.
 //!
 //! # Source
-//! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; v3.4.23 `raft/progress.go` maybeDecrTo.
+//! raft v3.7.0 `tracker/progress.go` MaybeDecrTo; likewise in etcd 3.4.23.
 
 use super::history::NewHistory;
 use crate::etcd::fingerprint::Fingerprint;
@@ -24,9 +26,9 @@ use crate::peer::kind::MessageKind;
 
 #[derive(Debug)]
 pub(super) struct Overlap {
-    /// Our last committed entry; none if only a snapshot of it was seen.
+    /// The last committed entry; `None` if it was only received as part of a snapshot.
     last: Option<(RaftIndex, Fingerprint)>,
-    /// The leader whose first append has come.
+    /// The leader whose first append has been seen.
     met: Option<(MemberId, Term)>,
 }
 
@@ -38,12 +40,13 @@ impl Overlap {
         }
     }
 
-    /// This entry is committed now.
+    /// Records a newly committed entry.
     pub(super) fn note(&mut self, index: RaftIndex, data: &[u8]) {
         self.last = Some((index, Fingerprint::of(data)));
     }
 
-    /// The answer to a new leader's first append, if that does not reach back far enough.
+    /// Returns a rejection if this is a new leader's first append and it starts after the last
+    /// committed entry.
     pub(super) fn ask(&mut self, us: MemberId, append: &Message) -> Option<Message> {
         let leader = Some((MemberId(append.from), Term(append.term)));
         if std::mem::replace(&mut self.met, leader) == leader {
@@ -58,7 +61,7 @@ impl Overlap {
         })
     }
 
-    /// Compares our last committed entry with the leader's. The terms are checked already.
+    /// Compares the last committed entry with the leader's copy. The caller has compared the terms.
     pub(super) fn check(&self, leader: MemberId, entries: &[Entry]) -> Result<(), NewHistory> {
         let Some((index, ours)) = self.last else {
             return Ok(());

@@ -1,9 +1,13 @@
-//! How long a leader may wait for the answer to its snapshot. Pure; times are arguments.
+//! Decides when the learner cancels an open snapshot request. Pure; times are arguments.
 //!
-//! While it waits, a leader keeps its whole log in memory. So a wait ends soon when the standby
-//! takes nothing, and when the log may have grown by more than the leader can afford. That is an
-//! estimate, as a leader that waits sends nothing else. The snapshot is installed all the same, and
-//! if the log no longer reaches back to it by then, the next one differs by less.
+//! A leader does not compact its in-memory log while its snapshot request is open. So the request
+//! is cancelled soon after the standby stops accepting writes, or when the log may have outgrown a
+//! budget. The growth is an estimate, because the leader sends no entries meanwhile. The snapshot
+//! is still installed. If the leader has compacted past it by then, it sends another snapshot, with
+//! fewer differences to write.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/server.go` compactRaftLog (`inflightSnapshots`).
 
 use std::time::Duration;
 
@@ -12,22 +16,24 @@ use crate::peer::snapshot::Cancelled;
 /// Long enough for the standby to elect a leader or to reconnect.
 const STUCK_MAX: Duration = Duration::from_secs(3);
 
-/// A leader may keep this much log for us, or a quarter of its database if that is more.
+/// The budget for the leader's log growth is this, or a quarter of its database if that is larger.
 const KEPT_BYTES_MIN: u64 = 256 << 20;
 
-/// The lowest write rate that is assumed; at the start there is no measurement.
+/// The minimum assumed write rate, because there is no measurement at start-up.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
-/// A leader's wait so far.
+/// The state of an open snapshot request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaderWait {
     pub(super) lasted: Duration,
     pub(super) database_bytes: u64,
-    /// Its heartbeats are answered meanwhile, unless the standby is stuck.
+    /// Whether the learner responds to heartbeats meanwhile, unless the standby is stuck. The
+    /// leader would then resend a cancelled snapshot immediately, so the budget does not apply.
     pub(super) is_answered: bool,
 }
 
-/// Why the wait must end now, if it must. `stuck`: for how long the standby has taken nothing.
+/// Returns the reason to cancel the request now, if any. `stuck` is how long the standby has
+/// accepted no writes.
 pub(super) fn end(
     wait: LeaderWait,
     stuck: Option<Duration>,
@@ -56,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_that_takes_nothing_ends_it_within_seconds() {
+    fn stuck_standby_cancels_the_request_within_seconds() {
         for (stuck, ends) in [(None, false), (Some(2), false), (Some(3), true)] {
             let stuck = stuck.map(Duration::from_secs);
             let end = end(wait(5, 0), stuck, 0);
@@ -65,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_more_a_primary_writes_the_sooner_it_ends() {
+    fn higher_write_rate_cancels_the_request_sooner() {
         let (mib, gib) = (1_u64 << 20, 1_u64 << 30);
         for (seconds, database, rate, ends) in [
             (256, 0, 0, false),

@@ -1,16 +1,17 @@
-//! Checks and orders messages for the node, and limits the bytes that are received and not yet
-//! durable. Pure; the time is an argument.
+//! Sits between the learner's task and `RaftNode`: validates and reorders messages, and limits the
+//! bytes that are received but not yet durable. Pure; the time is an argument.
 //!
 //! ```text
-//! append -> [sound?] -> reorder -> [fits?] -> node -> held until durable
+//! append -> [valid?] -> reorder -> [fits?] -> node -> counted until durable
 //!                          |          |
-//!                          +-- dropped +--> the leader is told once, when those held are durable
+//!                          +-- dropped +--> one rejection, once the kept entries are durable
 //! ```
 //!
-//! Everything that has not reached the standby is in memory: in the reorder buffer, in the node's
-//! log, or delivered and on its way. All of it counts against one limit. Beyond that limit the
-//! appends farthest ahead are dropped first. A leader that is told of a drop sends everything after
-//! our last acknowledgement again, so it is told only when there is nothing left to acknowledge.
+//! Every entry that has not reached the standby is in memory: in the reorder buffer, in the node's
+//! log, or delivered and in flight. All of these count against one limit, because the leader's
+//! window of 512 appends has no byte limit. Above the limit, the appends with the highest index are
+//! dropped first. After a rejection, a leader resends everything above the last acknowledgement, so
+//! the rejection is deferred until there is nothing left to acknowledge.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -23,33 +24,33 @@ use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::kind::MessageKind;
 
-/// The node with its buffers.
+/// A raft node with its reorder buffer and memory accounting.
 #[derive(Debug)]
 pub struct ReceiveBuffer {
-    /// The caller polls it for output.
+    /// The caller polls the node for output.
     pub node: RaftNode,
     reorder: Reorder,
     limit_bytes: usize,
     undurable: Undurable,
-    /// A reject that waits until all committed entries are durable.
+    /// An empty append that raft will reject, deferred until all committed entries are durable.
     probe: Option<Message>,
     counts: DiscardCounts,
     doubts: HistoryDoubts,
 }
 
-/// Messages that did not reach the node.
+/// Counts of messages that were discarded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiscardCounts {
-    /// Messages of a past term.
+    /// Messages from an old term.
     pub stale: u64,
-    /// Messages that contradict themselves.
+    /// Messages with inconsistent indexes or terms.
     pub malformed: u64,
-    /// Appends dropped for want of memory.
+    /// Appends dropped because of the memory limit.
     pub dropped: u64,
 }
 
 impl ReceiveBuffer {
-    /// `limit_bytes`: for everything received and not yet durable.
+    /// `limit_bytes` applies to all data that is received and not yet durable.
     #[must_use]
     pub fn new(node: RaftNode, limit_bytes: usize) -> Self {
         let undurable = Undurable {
@@ -67,13 +68,13 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Bytes received and not yet durable, in order and out of order.
+    /// Bytes received and not yet durable, including the reorder buffer.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.undurable.bytes + self.reorder.held_bytes()
     }
 
-    /// True if the leader that was heard last may have another history.
+    /// Whether the most recent leader may have a different history.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         self.doubts.any()
@@ -87,7 +88,7 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Takes an append or a heartbeat. After an error nothing may be sent to the primary.
+    /// Processes an append or a heartbeat. After an error, nothing may be sent to the primary.
     pub fn handle_message(&mut self, now: Instant, message: Message) -> Result<(), LearnerError> {
         if !is_sound(&message) {
             self.counts.malformed += 1;
@@ -114,7 +115,7 @@ impl ReceiveBuffer {
         self.node.handle_snapshot(message)
     }
 
-    /// The standby holds everything up to `index`.
+    /// Records that entries up to `index` are durable in the standby, which frees their memory.
     pub fn handle_durable(&mut self, now: Instant, index: RaftIndex) -> Result<(), LearnerError> {
         self.node.handle_durable(index);
         self.undurable.release(index);
@@ -133,7 +134,7 @@ impl ReceiveBuffer {
         self.reorder.poll_timeout()
     }
 
-    /// True if a leader gets its answer only once everything is durable.
+    /// Whether a rejection is deferred until all committed entries are durable.
     #[must_use]
     pub fn waits_for_standby(&self) -> bool {
         self.probe.is_some()
@@ -147,9 +148,9 @@ impl ReceiveBuffer {
             }
         }
         // Do not wait for uncommitted entries: if the message that commits them was lost, only the
-        // reject makes the leader repeat it.
+        // rejection makes the leader resend it.
         let all_durable = self.node.durable() >= self.node.committed();
-        // A leader that counts us as a voter waits for its answer, with every write.
+        // If this member is a voter, the primary's writes may be waiting for the rejection.
         let is_due = all_durable || self.node.acknowledges_at_once();
         if let Some(probe) = self.probe.take_if(|_| is_due) {
             // The missing entries may have arrived meanwhile.
@@ -168,8 +169,8 @@ impl ReceiveBuffer {
                 return Ok(());
             }
             // The buffer is full of uncommitted entries, and only an append can commit them: a
-            // heartbeat's commit index stops at our last acknowledgement. Accept its committed part
-            // only, so that the limit is never exceeded by more than one message.
+            // heartbeat's commit index is capped at the last acknowledgement. Accept only the
+            // committed part of the append, so that the limit is exceeded by one message at most.
             if message.last_index() > message.commit {
                 self.reorder.note_dropped(now, &message);
                 message.entries.retain(|e| e.index <= message.commit);
@@ -188,7 +189,8 @@ impl ReceiveBuffer {
         Ok(())
     }
 
-    /// Evicts appends that are farther ahead. An empty buffer accepts a message of any size.
+    /// Evicts appends with a higher index, and returns whether `message` fits. An empty buffer
+    /// accepts a message of any size.
     fn make_room(&mut self, now: Instant, message: &Message) -> bool {
         let wanted = self.undurable.bytes + cost_bytes(message);
         self.reorder
@@ -197,7 +199,8 @@ impl ReceiveBuffer {
     }
 }
 
-/// Entries follow the preceding index without a gap, and terms never fall nor exceed the message's.
+/// Whether the entries follow the preceding index without a gap, and their terms neither decrease
+/// nor exceed the message's term.
 fn is_sound(message: &Message) -> bool {
     let mut index = message.index;
     let mut term = message.log_term;
@@ -221,8 +224,8 @@ struct Undurable {
 }
 
 impl Undurable {
-    /// The log holds these entries now, and nothing after `last`: a new leader may have overwritten
-    /// some.
+    /// Records that the log now contains these entries and ends at `last`. A new leader may have
+    /// overwritten or truncated earlier ones.
     fn note(&mut self, entries: &[(u64, usize)], last: RaftIndex) {
         for (index, cost) in entries {
             let Some(Ok(place)) = index.checked_sub(self.first.0).map(usize::try_from) else {

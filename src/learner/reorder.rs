@@ -1,44 +1,52 @@
-//! Puts MsgApps that arrive out of order back into order. Pure; the time is an argument.
+//! The reorder buffer in `ReceiveBuffer`, which restores the index order of `MsgApp` messages.
+//! Pure; the time is an argument.
 //!
-//! From 3.7.0 on a leader hands a burst to the transport highest index first, and in every
-//! release order is lost between the streams and the POSTs. A learner that rejects each gap makes
-//! the leader re-send many times over, so MsgApps beyond our last index are held here until the
-//! gap is filled:
+//! A leader of etcd 3.7.0 to 3.7.2 sends each burst with the highest index first, and in every
+//! version order is lost between streams and POSTs. Rejecting each gap would make the leader resend
+//! the same entries many times, so appends beyond the last index are buffered until the gap is
+//! filled:
 //!
 //! ```text
-//! offer --index <= last--> back to the caller, to be stepped at once
+//! offer --index <= last--> returned to the caller, to be stepped immediately
 //!   |
-//!   +--index > last--> held, by index --gap filled--> Deliver, lowest first
+//!   +--index > last--> buffered by index --gap filled--> Deliver, lowest first
 //!                        |  |
-//!                        |  +--quiet for a while--> Probe: a reject must tell the leader
-//!                        +--too many bytes: the highest goes, and is named by a Probe
-//!                           once the rest is drained
+//!                        |  +--no progress for a while--> Probe: a rejection reports the gap
+//!                        +--over the byte limit: the highest is dropped, and reported by a
+//!                           Probe once the rest is drained
 //! ```
 //!
-//! Invariants: all held messages are of one term; at most one per index; a message with entries is
-//! never replaced by one without; `held_bytes` stays within the limit; every drop is reported to
-//! the leader, which would otherwise consider the message in flight.
+//! The timeout is required, because a leader's first append to a new learner has a gap that nothing
+//! fills. It runs from the last time that the lowest buffered index fell. Restarted by every
+//! arrival, it would never fire: a leader with a full window sends an empty append per heartbeat.
+//!
+//! Invariants: all buffered messages have the same term; there is at most one per index; a message
+//! with entries is never replaced by an empty one; `held_bytes` stays within the limit; every drop
+//! is reported to the leader, which would otherwise consider the message in flight.
+//!
+//! # Source
+//! etcd 3.7.1 `server/etcdserver/raft.go` processMessages.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::etcd::pb::raftpb::{Entry, Message};
 
-/// A gap that does not shrink for this long counts as a loss.
+/// A gap that does not shrink for this long is treated as a lost message.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// Upper bound on the quiet time of a slow link.
+/// Upper bound on the gap timeout, which grows on a slow connection.
 const QUIET_MAX: Duration = Duration::from_secs(4);
 
-/// After a probe that changed nothing, the next one follows this many quiet times later.
+/// If a probe has no effect, the next one follows after this many gap timeouts.
 const REPEAT_FACTOR: u32 = 5;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ReorderStep {
-    /// Step this message: it continues our log.
+    /// Step this message: it continues the local log.
     Deliver(Message),
-    /// Step this empty append: it is beyond our log, so raft rejects it and the leader resends.
-    /// Held messages are kept.
+    /// Step this empty append: it is beyond the local log, so raft rejects it and the leader
+    /// resends. Buffered messages are kept.
     Probe(Message),
 }
 
@@ -48,20 +56,21 @@ pub(super) struct Reorder {
     held_bytes: usize,
     term: u64,
     held: BTreeMap<u64, Message>,
-    /// When the buffer counts as quiet; set while anything is held or to be told.
+    /// When the gap timeout expires. Set while a message is buffered or a drop is unreported.
     deadline: Option<Instant>,
     lowest_at: Option<Instant>,
-    /// The learner's last index at the last poll: a gap that is being filled is not quiet.
+    /// The learner's last index at the previous poll. Progress restarts the gap timeout.
     last_index: u64,
-    /// Longest time between two falls of the lowest index, lately: the pace of this link.
+    /// The longest recent interval between decreases of the lowest index, as a measure of the
+    /// connection's speed.
     pace: Duration,
-    /// The probe for the farthest entry that was dropped.
+    /// The probe for the highest dropped entry.
     dropped: Option<Message>,
     dropped_count: u64,
 }
 
 impl Reorder {
-    /// `limit_bytes`: for the messages held, by [`cost_bytes`].
+    /// `limit_bytes` applies to the buffered messages, measured by [`cost_bytes`].
     pub(super) fn new(limit_bytes: usize) -> Self {
         Self {
             limit_bytes,
@@ -83,7 +92,7 @@ impl Reorder {
         self.shrink(now);
     }
 
-    /// A newer term discards the held messages.
+    /// A newer term discards the buffered messages.
     pub(super) fn observe_term(&mut self, term: u64) {
         if term > self.term {
             self.term = term;
@@ -99,7 +108,7 @@ impl Reorder {
         self.lowest_at = None;
     }
 
-    /// Records a MsgApp that the caller dropped for lack of space.
+    /// Records an append that the caller dropped because of the memory limit.
     pub(super) fn note_dropped(&mut self, now: Instant, message: &Message) {
         self.observe_term(message.term);
         if message.term == self.term {
@@ -107,10 +116,10 @@ impl Reorder {
         }
     }
 
-    /// Takes a MsgApp. `last_index`: of the learner's log.
+    /// Accepts an append. `last_index` is that of the learner's log.
     ///
-    /// Returns it at once if it can be stepped now, or is of an earlier term. After a message was
-    /// stepped, from here or anywhere, [`Reorder::poll`] may have more.
+    /// Returns the message if it can be stepped now or is from an old term. After any message has
+    /// been stepped, [`Reorder::poll`] may have more.
     pub(super) fn offer(
         &mut self,
         now: Instant,
@@ -131,7 +140,7 @@ impl Reorder {
         None
     }
 
-    /// Call until it returns None, passing the last index after each step.
+    /// Call until it returns `None`, passing the current last index each time.
     pub(super) fn poll(&mut self, now: Instant, last_index: u64) -> Option<ReorderStep> {
         self.note_last_index(now, last_index);
         if let Some(entry) = self.held.first_entry()
@@ -169,8 +178,9 @@ impl Reorder {
         self.held.first_key_value().map(|(index, _)| *index)
     }
 
-    /// A message with more entries replaces one with fewer. Both are of one leader and term, so
-    /// the higher commit holds for either.
+    /// A message with more entries replaces one with fewer, since an empty commit update has the
+    /// same index as the append that follows it. Both come from the same leader and term, so the
+    /// higher commit index is valid for either.
     fn hold(&mut self, mut message: Message) {
         let cost = cost_bytes(&message);
         match self.held.get_mut(&message.index) {
@@ -199,11 +209,11 @@ impl Reorder {
         self.deadline = Some(now + self.quiet_time());
     }
 
-    /// The lowest held message was delivered, so that a new gap, if any, begins to count.
+    /// Restarts the gap timeout after the lowest buffered message was delivered.
     fn drained(&mut self, now: Instant) {
         self.lowest_at = None;
         if self.held.is_empty() {
-            // The burst is over: report its drops now.
+            // The burst is over, so report its drops now.
             self.pace /= 2;
             self.deadline = self.dropped.as_ref().map(|_| now);
         } else {
@@ -227,8 +237,8 @@ impl Reorder {
 
     fn remember_dropped(&mut self, now: Instant, message: &Message) {
         self.dropped_count += 1;
-        // The probe names the last dropped entry, not the index before the message: a leader
-        // ignores the rejection of an index that it knows we have.
+        // The probe uses the index of the last dropped entry, not the index before the message: a
+        // leader ignores a rejection at or below its match index.
         let index = message.last_index();
         if self.dropped.as_ref().is_none_or(|last| index > last.index) {
             let log_term = message.entries.last().map_or(message.log_term, |e| e.term);
@@ -253,7 +263,7 @@ impl Reorder {
     }
 }
 
-/// Memory that an entry takes beside its payload, on its way to the standby.
+/// The memory that an entry uses in addition to its payload until it is durable.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 160;
 
 pub(super) fn entry_cost_bytes(entry: &Entry) -> usize {

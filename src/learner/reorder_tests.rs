@@ -26,7 +26,7 @@ fn append(index: u64, count: u64, data_bytes: usize) -> Message {
     }
 }
 
-/// Steps every ready append; returns (index, entries) of each one delivered, and the last index.
+/// Delivers every ready append. Returns the index and entry count of each, and the new last index.
 fn drain(buffer: &mut Reorder, now: Instant, mut last: u64) -> (Vec<(u64, usize)>, u64) {
     let mut delivered = Vec::new();
     while let Some(step) = buffer.poll(now, last) {
@@ -60,7 +60,6 @@ fn a_descending_burst_comes_out_ascending() {
     );
 }
 
-/// Every order in which five messages may arrive.
 #[test]
 fn all_orders_of_five_are_delivered_in_order() {
     let mut orders = vec![Vec::new()];
@@ -121,7 +120,7 @@ fn entries_win_over_an_empty_message_of_the_same_index() {
 }
 
 #[test]
-fn a_gap_that_nothing_fills_is_probed_and_nothing_is_lost() {
+fn unfilled_gap_is_probed_and_buffered_appends_are_kept() {
     let start = Instant::now();
     let mut buffer = Reorder::new(BIG);
     assert_eq!(buffer.offer(start, append(50, 2, 10), 0), None);
@@ -133,7 +132,7 @@ fn a_gap_that_nothing_fills_is_probed_and_nothing_is_lost() {
         Some(ReorderStep::Probe(probe))
     );
     assert_eq!(buffer.poll(start + QUIET, 0), None);
-    // The leader fills the gap; the held appends are still of use.
+    // The leader fills the gap, and the buffered append is still used.
     let filler = append(0, 50, 10);
     assert!(buffer.offer(start + QUIET, filler, 0).is_some());
     let (delivered, last) = drain(&mut buffer, start + QUIET, 50);
@@ -141,7 +140,7 @@ fn a_gap_that_nothing_fills_is_probed_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_probe_that_changes_nothing_is_repeated_but_rarely() {
+fn ineffective_probe_is_repeated_at_a_longer_interval() {
     let start = Instant::now();
     let mut buffer = Reorder::new(BIG);
     assert_eq!(buffer.offer(start, append(50, 2, 10), 0), None);
@@ -156,7 +155,7 @@ fn a_probe_that_changes_nothing_is_repeated_but_rarely() {
 }
 
 #[test]
-fn a_long_burst_is_not_interrupted_and_arrivals_do_not_postpone() {
+fn only_a_falling_lowest_index_postpones_the_probe() {
     let start = Instant::now();
     let mut buffer = Reorder::new(BIG);
     // 100 messages 50 ms apart, descending: 5 s in all.
@@ -166,7 +165,7 @@ fn a_long_burst_is_not_interrupted_and_arrivals_do_not_postpone() {
         assert_eq!(buffer.offer(now, append(index, 1, 10), 10), None);
         assert_eq!(buffer.poll(now, 10), None, "at {index}");
     }
-    // From here the lowest stays, while empty messages arrive with every heartbeat.
+    // The lowest index now stays the same, while an empty append arrives with every heartbeat.
     let lowest_at = now;
     let mut probed_after = None;
     for _ in 0..20 {
@@ -180,7 +179,7 @@ fn a_long_burst_is_not_interrupted_and_arrivals_do_not_postpone() {
 }
 
 #[test]
-fn a_slow_link_gets_more_patience() {
+fn slow_connection_gets_a_longer_gap_timeout() {
     let mut now = Instant::now();
     let mut buffer = Reorder::new(BIG);
     for index in (11..=30).rev() {
@@ -193,7 +192,7 @@ fn a_slow_link_gets_more_patience() {
 }
 
 #[test]
-fn a_gap_that_is_being_filled_is_not_quiet() {
+fn gap_that_is_being_filled_is_not_probed() {
     let mut now = Instant::now();
     let mut buffer = Reorder::new(BIG);
     assert_eq!(buffer.offer(now, append(100, 1, 10), 0), None);
@@ -209,7 +208,7 @@ fn a_gap_that_is_being_filled_is_not_quiet() {
 }
 
 #[test]
-fn beyond_the_limit_the_highest_goes_and_is_told_once_drained() {
+fn highest_appends_are_dropped_and_reported_after_draining() {
     let now = Instant::now();
     let mut buffer = Reorder::new(4000);
     for index in [40, 35, 30, 25, 20] {
@@ -220,7 +219,7 @@ fn beyond_the_limit_the_highest_goes_and_is_told_once_drained() {
     assert!(buffer.offer(now, append(15, 5, 150), 15).is_some());
     assert!(matches!(buffer.poll(now, 20), Some(ReorderStep::Deliver(m)) if m.index == 20));
     assert!(matches!(buffer.poll(now, 25), Some(ReorderStep::Deliver(m)) if m.index == 25));
-    // The last entry that was given up.
+    // The probe has the index of the last dropped entry.
     assert_eq!(
         buffer.poll(now, 30),
         Some(ReorderStep::Probe(append(45, 0, 0)))
@@ -230,7 +229,7 @@ fn beyond_the_limit_the_highest_goes_and_is_told_once_drained() {
 }
 
 #[test]
-fn what_was_dropped_and_came_again_is_not_told() {
+fn drop_is_not_reported_if_the_entries_arrive_again() {
     let now = Instant::now();
     let mut buffer = Reorder::new(500);
     assert_eq!(buffer.offer(now, append(20, 5, 150), 10), None);
@@ -241,7 +240,7 @@ fn what_was_dropped_and_came_again_is_not_told() {
 }
 
 #[test]
-fn a_new_term_clears_and_an_old_one_passes() {
+fn new_term_clears_the_buffer_and_old_term_bypasses_it() {
     let now = Instant::now();
     let mut buffer = Reorder::new(BIG);
     assert_eq!(buffer.offer(now, append(20, 5, 10), 10), None);
@@ -275,11 +274,11 @@ fn a_lower_limit_applies_at_once() {
     assert!(matches!(buffer.poll(now + QUIET, 15), Some(ReorderStep::Probe(p)) if p.index == 45));
 }
 
-/// A leader as etcd has it, as far as one follower is concerned, with the bursts of 3.7.
+/// A model of an etcd leader's progress for one follower, with the reversed bursts of 3.7.0.
 ///
 /// # Source
-/// raft v3.7.0 `raft.go` stepLeader, `tracker/progress.go`; etcd 3.7.1
-/// `server/etcdserver/raft.go` processMessages.
+/// raft v3.7.0 `raft.go` stepLeader, `tracker/progress.go`; etcd 3.7.1 `server/etcdserver/raft.go`
+/// processMessages.
 struct Leader {
     last: u64,
     matched: u64,
@@ -292,7 +291,7 @@ struct Leader {
 }
 
 impl Leader {
-    /// All that can be sent now, highest index first.
+    /// All appends that can be sent now, highest index first.
     fn burst(&mut self) -> Vec<Message> {
         let mut messages = Vec::new();
         while self.next <= self.last && !(self.is_probing && self.is_paused) {
@@ -304,7 +303,7 @@ impl Leader {
             } else {
                 self.next += count;
             }
-            // The window.
+            // etcd's `MaxInflightMsgs`.
             if messages.len() == 512 {
                 break;
             }
@@ -345,7 +344,7 @@ struct Outcome {
     elapsed: Duration,
 }
 
-/// A learner with this buffer catches up with a leader that has `entries` and gets more.
+/// Simulates catching up with a leader that has `entries` entries and receives `more` meanwhile.
 fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u64) -> Outcome {
     let start = Instant::now();
     let mut now = start;
@@ -411,7 +410,7 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
 }
 
 #[test]
-fn with_room_enough_there_is_one_reject_and_nothing_comes_twice() {
+fn large_buffer_needs_one_rejection_and_no_resends() {
     let outcome = catch_up(3000, 200, BIG, 10);
     assert_eq!(outcome.rejects, 1);
     let least = 3200 * (1000 + ENTRY_OVERHEAD_BYTES);
@@ -446,10 +445,10 @@ proptest! {
         catch_up(entries, more, room, entries_per_message);
     }
 
-    /// For any arrivals: delivered appends fit, held ones are counted, and none waits without a
-    /// deadline at which it is looked at again.
+    /// For any arrival order: delivered appends continue the log, buffered bytes are counted
+    /// correctly, and a deadline is set whenever something is pending.
     #[test]
-    fn whatever_arrives_the_books_balance(
+    fn invariants_hold_for_any_arrival_order(
         arrivals in proptest::collection::vec((0_u64..40, 0_u64..4, 1_u64..4, 0_u32..300), 1..60),
         limit_bytes in 0_usize..3000,
     ) {

@@ -1,4 +1,5 @@
-//! The learner's task: receives from the primary, answers it, and delivers to the standby. IO.
+//! The learner's task, spawned by the raft source: receives messages from the transport, responds
+//! to the leader, and delivers committed entries and snapshots to the replica. IO.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -30,34 +31,36 @@ pub struct Learner {
     pub(super) channels: Channels,
     pub(super) state: LearnerState,
     lag: LagClock,
-    /// The primary's commit index when we first heard it.
+    /// The first commit index received from the primary.
     joined_at: Option<RaftIndex>,
     pub(super) started: Instant,
-    /// Since when the standby accepts no writes.
+    /// Since when the standby has accepted no writes.
     pub(super) stuck_since: Option<Instant>,
-    /// A snapshot that our log covers. Its leader is answered once all of it is durable.
+    /// A snapshot that the local log covers. Its request is completed once its index is durable.
     pub(super) covered: Option<Received>,
-    /// Members whose appends we do not read now, and since when.
+    /// Members whose msgapp stream is not connected, and since when responses to them are withheld.
     pub(super) detached: BTreeMap<MemberId, Instant>,
     pub(super) unheard: Unheard,
-    /// Whether the primary counts us as a voter.
+    /// Whether the primary counts this member as a voter.
     pub(super) is_voter: watch::Receiver<bool>,
-    /// The count of dropped messages when we became a voter.
+    /// The number of dropped messages when this member became a voter.
     pub(super) dropped_before: Option<u64>,
-    /// Nothing more comes from the transport, which acknowledges by itself.
+    /// Set once a voter has fallen behind. The transport then acknowledges messages itself, and
+    /// delivers no more.
     pub(super) is_given_up: bool,
 }
 
 #[derive(Debug)]
 pub struct Channels {
     pub inbox: mpsc::Receiver<Inbound>,
-    /// Not bounded in number: entries count against the limit in bytes until they are durable.
+    /// Unbounded in length: entries count against the receive limit in bytes until they are
+    /// durable.
     pub deliveries: mpsc::UnboundedSender<Delivery>,
-    /// The last delivered index that the standby holds.
+    /// The last delivered index that is durable in the standby.
     pub durable: watch::Receiver<RaftIndex>,
     /// Set while the standby accepts no writes.
     pub trouble: watch::Receiver<Option<crate::text::Message>>,
-    /// Up to here the standby lacks nothing that shows in a key.
+    /// Up to this index, no unwritten entry changes a key, so those entries do not count as lag.
     pub covered: watch::Receiver<RaftIndex>,
     pub view: watch::Sender<LearnerView>,
 }
@@ -74,9 +77,9 @@ pub(super) enum LearnerState {
 pub(super) struct Installing {
     done: oneshot::Receiver<()>,
     at: Cut,
-    /// None if the log goes on from its beginning.
+    /// `None` if the standby is being emptied to replay the log from its first entry.
     pub(super) snapshot: Option<Received>,
-    /// A snapshot that arrived meanwhile.
+    /// A snapshot that arrived during the installation.
     pub(super) newer: Option<Received>,
 }
 
@@ -91,7 +94,7 @@ pub enum LearnerEnd {
     Raft(#[from] LearnerError),
     #[error("member {from} sends something that this version does not know: {what}; upgrade")]
     Unknown { from: MemberId, what: String },
-    /// Its channels were closed.
+    /// The learner's channels were closed.
     #[error("the rest of the process has stopped")]
     Alone,
 }
@@ -111,7 +114,7 @@ impl ToMessage for LearnerEnd {
 }
 
 impl LearnerEnd {
-    /// None for a requested stop.
+    /// `None` if the learner stopped as part of a shutdown.
     #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let exit = match self {
@@ -123,12 +126,12 @@ impl LearnerEnd {
     }
 }
 
-/// Messages taken from the inbox before anything else gets its turn.
+/// How many messages are taken from the inbox before other events are handled.
 const MESSAGES_PER_TURN: usize = 256;
 
 impl Learner {
-    /// A learner that waits for a snapshot. `receive_bytes_max`: for everything received and not
-    /// yet durable.
+    /// Creates a learner that waits for a snapshot until `follow` is called. `receive_bytes_max`
+    /// limits all data that is received and not yet durable.
     #[must_use]
     pub fn new(
         us: MemberId,
@@ -155,8 +158,8 @@ impl Learner {
         }
     }
 
-    /// Continues from the standby's position. The members' URLs are needed because etcd refuses to
-    /// add a member whose URL is in use. The current URLs will do, as they seldom change.
+    /// Resumes from the standby's position. The members' URLs are needed because etcd refuses to
+    /// add a member whose URL is in use. The current URLs are good enough, as they seldom change.
     pub fn follow(&mut self, from: Cut) -> Result<(), LearnerError> {
         let index = from.index;
         let mut members = self.transport.members();
@@ -179,7 +182,7 @@ impl Learner {
         Ok(())
     }
 
-    /// Runs until it cannot go on; mutes the transport at every end but a stop.
+    /// Runs until it is stopped or fails. Mutes the transport unless `stop` was the cause.
     ///
     /// # Cancel safety
     /// Not cancel safe; use `stop`.
@@ -191,8 +194,8 @@ impl Learner {
             }
         };
         if !matches!(end, LearnerEnd::Stopped) {
-            // An answer could be a false promise, and a leader that offers a snapshot would offer
-            // it again with every heartbeat.
+            // A response could acknowledge entries that will never be durable, and would make a
+            // leader resend its snapshot at every heartbeat (rules H16 and H13).
             self.transport.set_muted(true);
         }
         self.publish();
@@ -204,8 +207,8 @@ impl Learner {
         let timeout = timeout.into_iter().flatten().min();
         let channels = &mut self.channels;
         tokio::select! {
-            // The order matters: a durable index is still acknowledged before a stop, and one from
-            // before an installation belongs to the old log.
+            // The order matters: a new durable index must be acknowledged before stopping, and one
+            // from before an installation belongs to the old log.
             biased;
             changed = channels.durable.changed() => {
                 changed.map_err(|_| LearnerEnd::Alone)?;
@@ -344,7 +347,7 @@ impl Learner {
         sent.map_err(|_| LearnerEnd::Alone)
     }
 
-    /// Continues after an installation.
+    /// Resumes following the log after an installation.
     fn go_on(&mut self) -> Result<(), LearnerEnd> {
         let LearnerState::Installing(installing) = &mut self.state else {
             return Ok(());
@@ -362,7 +365,8 @@ impl Learner {
         }
     }
 
-    /// Drains the node. Its answers cover only durable entries, so they can be sent first.
+    /// Drains the node's responses, entries and events. The responses acknowledge only durable
+    /// entries, so they can be sent first.
     fn yield_all(&mut self, now: Instant) -> Result<(), LearnerEnd> {
         self.answer(now);
         self.answer_covered();
@@ -393,7 +397,7 @@ impl Learner {
         match event {
             Event::Leader(leader, term) => tracing::info!(%leader, %term, "following a leader"),
             Event::Members(index, change) => {
-                // Changes from before we joined are not logged.
+                // Changes that predate joining are not logged.
                 if self.joined_at.is_some_and(|joined| *index > joined) {
                     tracing::info!(%index, %change, "the primary's membership changes");
                 }
@@ -441,7 +445,7 @@ impl LearnerState {
         }
     }
 
-    /// Waits for the end of an installation.
+    /// Waits until the installation finishes; never resolves in other states.
     async fn installed(&mut self) -> Result<(), oneshot::error::RecvError> {
         match self {
             Self::Installing(installing) => (&mut installing.done).await,

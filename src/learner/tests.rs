@@ -1,4 +1,4 @@
-//! The learner against hand-made leaders.
+//! Tests of `RaftNode` with scripted leader messages.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -130,7 +130,7 @@ fn bootstrap() -> Vec<raftpb::Entry> {
 }
 
 #[test]
-fn joins_by_the_log_and_acknowledges_only_what_is_durable() {
+fn joins_from_the_log_and_acks_only_durable_entries() {
     let mut node = node();
     let first = append(LEADER, 2, (2, 2), vec![bootstrap().remove(2)], 3);
     assert_eq!(step(&mut node, first), [reject(LEADER, 2, 2, (0, 0))]);
@@ -150,7 +150,7 @@ fn joins_by_the_log_and_acknowledges_only_what_is_durable() {
 }
 
 #[test]
-fn an_append_below_the_commit_index_is_answered_with_no_more_than_the_durable_index() {
+fn ack_of_an_old_append_is_capped_at_the_durable_index() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 3));
     node.handle_durable(RaftIndex(1));
@@ -160,12 +160,12 @@ fn an_append_below_the_commit_index_is_answered_with_no_more_than_the_durable_in
 }
 
 #[test]
-fn an_append_that_begins_below_the_commit_index_brings_what_is_beyond() {
+fn append_starting_below_the_commit_index_adds_later_entries() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 9));
     assert_eq!(committed(&mut node), [1, 2, 3]);
-    // Some of the leader's entries are durable. The leader goes on from there, and never comes back
-    // to this.
+    // Only part of the append is durable. The leader continues from the acknowledged index, and
+    // does not send this append again.
     node.handle_durable(RaftIndex(1));
     sent(&mut node);
     let mut entries = bootstrap().split_off(1);
@@ -181,7 +181,7 @@ fn an_append_that_begins_below_the_commit_index_brings_what_is_beyond() {
 }
 
 #[test]
-fn heartbeats_are_answered_with_their_own_context() {
+fn heartbeat_response_echoes_the_context() {
     let mut node = node();
     let answer = raftpb::Message {
         r#type: MessageKind::HeartbeatResp.number(),
@@ -196,7 +196,7 @@ fn heartbeats_are_answered_with_their_own_context() {
 }
 
 #[test]
-fn a_leader_that_believes_in_more_than_we_hold_ends_the_stream() {
+fn match_index_beyond_the_local_log_is_an_error() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 3));
     let error = node.handle_message(heartbeat(LEADER, 2, 4)).unwrap_err();
@@ -212,7 +212,7 @@ fn a_leader_that_believes_in_more_than_we_hold_ends_the_stream() {
 }
 
 #[test]
-fn another_history_below_the_commit_index_ends_the_stream() {
+fn different_term_below_the_commit_index_is_an_error() {
     for message in [
         append(OTHER, 5, (2, 1), vec![], 3),
         append(OTHER, 5, (0, 0), vec![data(1, 1), data(4, 2)], 3),
@@ -234,7 +234,7 @@ fn another_history_below_the_commit_index_ends_the_stream() {
 }
 
 #[test]
-fn a_new_leader_overwrites_what_was_never_committed() {
+fn new_leader_overwrites_uncommitted_entries() {
     let mut node = node();
     let mut entries = bootstrap();
     entries.extend([data(2, 4), data(2, 5)]);
@@ -250,7 +250,7 @@ fn a_new_leader_overwrites_what_was_never_committed() {
 }
 
 #[test]
-fn a_message_of_a_past_term_changes_nothing() {
+fn message_from_an_old_term_is_ignored() {
     let mut node = node();
     step(&mut node, append(LEADER, 3, (0, 0), vec![data(3, 1)], 0));
     assert_eq!(node.handle_message(heartbeat(OTHER, 2, 0)), Ok(false));
@@ -269,7 +269,7 @@ fn a_commit_index_beyond_the_entries_commits_only_the_entries() {
 }
 
 #[test]
-fn membership_is_reported_and_a_promotion_makes_no_candidate() {
+fn conf_changes_are_reported_and_promotion_starts_no_campaign() {
     let mut node = node();
     let mut entries = bootstrap();
     let promote = r#"{"id":9,"peerURLs":null,"isPromote":true}"#;
@@ -310,7 +310,7 @@ fn membership_is_reported_and_a_promotion_makes_no_candidate() {
 }
 
 #[test]
-fn a_log_cut_at_a_checkpoint_goes_on_from_there() {
+fn node_resumes_from_a_checkpoint() {
     let members = raft::eraftpb::ConfState {
         voters: vec![LEADER],
         learners: vec![US.0],
@@ -331,7 +331,7 @@ fn a_log_cut_at_a_checkpoint_goes_on_from_there() {
 }
 
 #[test]
-fn an_entry_type_that_etcd_never_writes_ends_the_stream() {
+fn unknown_entry_type_is_an_error() {
     let mut node = node();
     let entry = raftpb::Entry {
         r#type: 2,
@@ -389,7 +389,7 @@ fn node_at(index: u64, term: u64) -> RaftNode {
 }
 
 #[test]
-fn a_snapshot_beyond_our_log_is_needed_and_changes_nothing() {
+fn snapshot_beyond_the_log_is_needed_and_leaves_the_node_unchanged() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 3));
     let message = snapshot(LEADER, 4, (285, 4), group(&[LEADER], &[US.0]));
@@ -406,13 +406,13 @@ fn a_snapshot_beyond_our_log_is_needed_and_changes_nothing() {
 }
 
 #[test]
-fn a_node_cut_at_a_snapshot_tells_the_leader_by_its_message() {
+fn node_started_at_a_snapshot_acknowledges_its_message() {
     let mut node = node_at(285, 4);
     let message = snapshot(LEADER, 5, (285, 4), group(&[LEADER, OTHER], &[US.0]));
     assert_eq!(node.handle_snapshot(message.clone()), Ok(Offered::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
     assert_eq!(node.leader(), (Some(MemberId(LEADER)), Term(5)));
-    // Once more does no harm.
+    // Handling the message again is harmless.
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
     let rest = append(LEADER, 5, (285, 4), vec![data(5, 286), data(5, 287)], 287);
@@ -423,7 +423,7 @@ fn a_node_cut_at_a_snapshot_tells_the_leader_by_its_message() {
 }
 
 #[test]
-fn a_snapshot_below_the_durable_index_is_answered_with_that() {
+fn old_snapshot_is_acknowledged_with_the_durable_index() {
     let mut node = node_at(300, 4);
     let members = || group(&[LEADER, OTHER], &[US.0]);
     for (at, acked) in [((300, 4), 300), ((299, 4), 300), ((1, 1), 300)] {
@@ -431,7 +431,7 @@ fn a_snapshot_below_the_durable_index_is_answered_with_that() {
         assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
         assert_eq!(sent(&mut node), [ack(LEADER, 5, acked)]);
     }
-    // Not even that we are missing in it matters then.
+    // An old snapshot is covered even if it does not list the learner.
     let old = snapshot(LEADER, 5, (200, 3), group(&[LEADER], &[]));
     assert_eq!(node.handle_snapshot(old), Ok(Offered::Covered));
     let next = snapshot(LEADER, 5, (301, 4), members());
@@ -439,17 +439,17 @@ fn a_snapshot_below_the_durable_index_is_answered_with_that() {
 }
 
 #[test]
-fn a_snapshot_between_durable_and_received_is_covered_by_our_log() {
+fn snapshot_within_received_entries_is_covered() {
     let mut node = node_at(100, 4);
     let entries = (101..=110).map(|index| data(4, index)).collect();
     step(&mut node, append(LEADER, 4, (100, 4), entries, 105));
     assert_eq!(committed(&mut node), [101, 102, 103, 104, 105]);
     let members = || group(&[LEADER, OTHER], &[US.0]);
-    // Committed here, not durable.
+    // Committed locally, but not durable.
     let message = snapshot(LEADER, 4, (103, 4), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 100)]);
-    // Received, and by the snapshot known to be committed.
+    // Received, and shown by the snapshot to be committed.
     let message = snapshot(LEADER, 4, (108, 4), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 100)]);
@@ -457,16 +457,16 @@ fn a_snapshot_between_durable_and_received_is_covered_by_our_log() {
     assert_eq!(node.leader_commit(), RaftIndex(108));
     node.handle_durable(RaftIndex(108));
     assert_eq!(sent(&mut node), [ack(LEADER, 4, 108)]);
-    // Another entry than ours, which was never committed: ours is of no use.
+    // The snapshot has a different term than the uncommitted local entry, which is thus invalid.
     let message = snapshot(OTHER, 6, (110, 5), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
-    // The same for a snapshot one entry after that one.
+    // A snapshot one entry beyond the local log is needed too.
     let message = snapshot(LEADER, 6, (111, 4), members());
     assert_eq!(node.handle_snapshot(message), Ok(Offered::Needed));
 }
 
 #[test]
-fn a_snapshot_of_another_history_ends_the_stream() {
+fn snapshot_of_a_different_history_is_an_error() {
     for (at, conflict) in [((300, 3), 300), ((300, 5), 300), ((400, 3), 300)] {
         let mut node = node_at(300, 4);
         let message = snapshot(LEADER, 5, at, group(&[LEADER], &[US.0]));
@@ -484,7 +484,7 @@ fn a_snapshot_of_another_history_ends_the_stream() {
 }
 
 #[test]
-fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
+fn snapshot_without_the_learner_or_with_invalid_members_fails() {
     let offer = |conf_state| {
         let mut node = node_at(300, 4);
         let error = node.handle_snapshot(snapshot(LEADER, 5, (400, 4), conf_state));
@@ -507,7 +507,7 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
             "{error}"
         );
     }
-    // Nor does a node begin with such members, over which raft-rs would end the process.
+    // A node also refuses to start with such members, on which raft-rs would abort the process.
     let cut = Cut {
         members: conf_state_to_raft(&group(&[LEADER, LEADER], &[US.0])),
         index,
@@ -516,13 +516,13 @@ fn a_snapshot_of_a_group_without_us_or_of_no_group_ends_the_stream() {
     };
     let error = RaftNode::new(US, cut, []).unwrap_err();
     assert!(matches!(error, LearnerError::CutMembers { .. }), "{error}");
-    // A voter against our will is in the group as well.
+    // A learner that was promoted to a voter is still a member.
     let promoted = offer(group(&[LEADER, US.0], &[]));
     assert_eq!(promoted, Ok(Offered::Needed));
 }
 
 #[test]
-fn a_snapshot_of_a_past_term_is_ignored() {
+fn snapshot_from_an_old_term_is_ignored() {
     let mut node = node_at(300, 4);
     step(&mut node, heartbeat(LEADER, 6, 0));
     let stale = snapshot(OTHER, 5, (400, 4), group(&[LEADER], &[US.0]));
@@ -531,7 +531,7 @@ fn a_snapshot_of_a_past_term_is_ignored() {
 }
 
 #[test]
-fn members_of_a_cut_are_followed_without_their_urls() {
+fn conf_changes_apply_to_members_without_known_urls() {
     let mut node = node_at(100, 4);
     let promote = r#"{"id":9,"peerURLs":null,"isPromote":true}"#;
     let entries = vec![
@@ -554,7 +554,7 @@ fn members_of_a_cut_are_followed_without_their_urls() {
     assert_eq!((members.voters, members.learners), (vec![LEADER], vec![]));
 }
 
-/// An entry that differs from ours at the same index and term.
+/// An entry with the same index and term as `data`, but a different payload.
 fn other(term: u64, index: u64) -> raftpb::Entry {
     raftpb::Entry {
         data: Bytes::from(format!("o{index}")),
@@ -562,7 +562,7 @@ fn other(term: u64, index: u64) -> raftpb::Entry {
     }
 }
 
-/// Holds entries up to 6 of term 2, all durable.
+/// A node with entries up to index 6 of term 2, all durable.
 fn node_at_6() -> RaftNode {
     let mut node = node();
     let mut entries = bootstrap();
@@ -574,7 +574,7 @@ fn node_at_6() -> RaftNode {
 }
 
 #[test]
-fn a_leader_whose_files_were_put_back_has_another_entry() {
+fn different_entry_from_a_restored_leader_is_detected() {
     let expected = Err(LearnerError::from(NewHistory::OtherEntry {
         leader: MemberId(LEADER),
         index: RaftIndex(6),
@@ -587,7 +587,7 @@ fn a_leader_whose_files_were_put_back_has_another_entry() {
         expected
     );
 
-    // In parts: each is acknowledged as far as it goes.
+    // Split over two appends: the first is acknowledged only up to its own end.
     let mut node = node_at_6();
     let first = append(LEADER, 2, (3, 2), vec![other(2, 4), other(2, 5)], 9);
     assert_eq!(step(&mut node, first), [ack(LEADER, 2, 5)]);
@@ -596,10 +596,10 @@ fn a_leader_whose_files_were_put_back_has_another_entry() {
 }
 
 #[test]
-fn a_new_leader_shows_our_last_entry_first() {
+fn new_leader_is_asked_to_resend_the_last_committed_entry() {
     for (entry, is_ours) in [(data(2, 6), true), (other(2, 6), false)] {
         let mut node = node_at_6();
-        // It has been at work for a while, or has just begun.
+        // The new leader starts at the last committed entry, or beyond it.
         for after in [6, 8] {
             let next = append(
                 OTHER,
@@ -616,9 +616,9 @@ fn a_new_leader_shows_our_last_entry_first() {
     }
 }
 
-/// A process that was started again has the entry's fingerprint from the checkpoint.
+/// After a restart, the fingerprint of the last entry comes from the checkpoint.
 #[test]
-fn a_leader_that_we_told_before_insists_and_is_believed() {
+fn leader_that_repeats_its_first_append_is_accepted() {
     let cut = Cut {
         fingerprint: Some(Fingerprint::of(b"e6")),
         index: RaftIndex(6),

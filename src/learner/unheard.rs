@@ -1,9 +1,11 @@
-//! Does the leader hear our acknowledgements? Pure; the time is an argument.
+//! Detects, for the learner's task, that acknowledgements are not reaching the leader. Pure; the
+//! time is an argument.
 //!
-//! They use their own connection. If only its packets towards the leader are lost, say after a
-//! firewall restart, neither side notices for minutes: members read such a stream without a
-//! timeout. But heartbeats arrive on another connection, and carry the leader's match index for us.
-//! If that stays below the acknowledged index, the leader does not hear us.
+//! Acknowledgements use their own connection. If only its packets towards the leader are lost, for
+//! example after a firewall restart, neither side may notice for minutes, because members can read
+//! such a stream without a timeout. But heartbeats arrive on another connection, and their commit
+//! index is capped at the leader's match index for the learner. If that stays below the
+//! acknowledged index, the acknowledgements are being lost.
 //!
 //! # Source
 //! raft v3.7.0 `raft.go` sendHeartbeat.
@@ -12,16 +14,16 @@ use std::time::{Duration, Instant};
 
 use crate::etcd::pb::raftpb::Message;
 
-/// The next heartbeat confirms an acknowledgement, within a few seconds.
+/// A heartbeat normally confirms an acknowledgement well within this time.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// The oldest acknowledgement that the leader has not confirmed.
+/// Tracks the oldest acknowledgement that the leader has not confirmed.
 #[derive(Debug, Default)]
 pub(super) struct Unheard(Option<Waits>);
 
 #[derive(Debug)]
 struct Waits {
-    /// Id and term.
+    /// Member id and term.
     leader: (u64, u64),
     index: u64,
     since: Instant,
@@ -41,7 +43,7 @@ impl Unheard {
         }
     }
 
-    /// True if the leader has not heard us for too long, which restarts the timer.
+    /// Returns true, and restarts the timer, if the confirmation is overdue.
     pub(super) fn note_heartbeat(&mut self, now: Instant, heartbeat: &Message) -> bool {
         let leader = (heartbeat.from, heartbeat.term);
         let Some(waits) = self.0.as_mut().filter(|waits| waits.leader == leader) else {
@@ -58,7 +60,7 @@ impl Unheard {
         is_unheard
     }
 
-    /// True until the leader shows that it hears us again.
+    /// True from an overdue confirmation until the leader confirms the acknowledgement.
     pub(super) fn is_late(&self) -> bool {
         self.0.as_ref().is_some_and(|waits| waits.is_late)
     }
@@ -69,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_does_not_hear_us_shows_it() {
+    fn lost_acks_are_detected_from_heartbeats() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let ack = |index| Message {

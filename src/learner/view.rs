@@ -1,4 +1,4 @@
-//! The learner's figures for the status page.
+//! The learner's state as published for status, metrics and the raft source.
 
 use std::time::Instant;
 
@@ -8,26 +8,26 @@ use crate::etcd::ids::{MemberId, RaftIndex, Term};
 #[derive(Clone, Debug, Default)]
 pub struct LearnerView {
     pub received: RaftIndex,
-    /// Last index that is committed and held here.
+    /// The last index that is both received and known to be committed.
     pub committed: RaftIndex,
-    /// Highest commit index that a leader named.
+    /// The highest commit index received from a leader.
     pub leader_commit: RaftIndex,
     pub durable: RaftIndex,
-    /// Highest index acknowledged to a leader.
+    /// The highest index acknowledged to a leader.
     pub acknowledged: RaftIndex,
-    /// None if no leader was heard in this term.
+    /// `None` until a leader of this term has sent a message.
     pub leader: Option<MemberId>,
     pub term: Term,
-    /// Since when the log is followed, without an installation between.
+    /// When the learner last started following the log: at start-up or after an installation.
     pub following_since: Option<Instant>,
     pub last_heard: Option<Instant>,
-    /// Since when the standby lacks an entry that is known to be committed.
+    /// Since when the standby has been missing an entry that is known to be committed.
     pub behind_since: Option<Instant>,
     /// Bytes received and not yet durable.
     pub held_bytes: usize,
     pub counts: DiscardCounts,
-    /// A leader waits until the standby has everything.
+    /// Whether a response to the leader is deferred until the standby has caught up.
     pub is_waited_for: bool,
-    /// We have been made a voter of the primary.
+    /// Whether the primary counts this member as a voter.
     pub is_voter: bool,
 }

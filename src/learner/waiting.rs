@@ -1,12 +1,14 @@
-//! The answers of a learner that needs a snapshot. Pure; the time is an argument.
+//! How the learner's task responds while it needs a snapshot. The protocol has no way to request
+//! one; only the leader decides. Pure; the time is an argument.
 //!
-//! A leader never goes back below its match index for us, and from 3.6 on answers a rejection below
-//! it with the same append, in a tight loop. Its heartbeats show that index. So appends stay
-//! unanswered until it is 0, as it is after an election and for a re-added member. Then we report
-//! an empty log, and the leader sends its first entry or, if that is compacted, a snapshot.
+//! A leader never goes back below its match index for the learner. From 3.6 on, it responds to a
+//! rejection below that index with the same append, in a tight loop. Its heartbeats reveal the
+//! match index. So appends are ignored until the match index is 0, as it is after an election and
+//! for a re-added member. The learner then reports an empty log, and the leader sends its first
+//! entry or, if that is compacted, a snapshot.
 //!
-//! Each heartbeat answer triggers an append of up to 1 MiB, or a snapshot if the leader has
-//! compacted its log meanwhile. So a leader with a match index above 0 is answered only rarely.
+//! Each heartbeat response triggers an append of up to 1 MiB, or a snapshot if the leader has
+//! compacted its log meanwhile. So a leader with a match index above 0 gets only rare responses.
 //!
 //! # Source
 //! raft v3.6.0 `raft.go` sendHeartbeat, reset; `tracker/progress.go` MaybeDecrTo.
@@ -17,7 +19,7 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::Message;
 use crate::peer::kind::MessageKind;
 
-/// Time between two answers to the heartbeats of a leader that may not have cut its log yet.
+/// Interval between heartbeat responses while waiting for the leader to compact its log.
 const ANSWER_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ pub(super) struct Waiting {
     answered: Option<Instant>,
 }
 
-/// A leader's match index for us.
+/// A leader's match index for the learner.
 #[derive(Clone, Copy, Debug)]
 struct Believed {
     from: u64,
@@ -38,12 +40,12 @@ struct Believed {
 pub(super) enum Reaction {
     Ignore,
     Answer(Box<Message>),
-    /// The leader sends its log from the first entry, so no snapshot will come.
+    /// The leader is sending its log from the first entry, so no snapshot will come.
     Beginning,
 }
 
 impl Waiting {
-    /// Takes an append or a heartbeat.
+    /// Processes an append or a heartbeat.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_believes_something_gets_no_answer_to_its_appends() {
+    fn appends_are_ignored_while_the_match_index_is_above_zero() {
         let mut waiting = Waiting::default();
         let early = waiting.take(&append(2, 5));
         assert_eq!(early, Reaction::Ignore, "not heard yet");
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_believes_nothing_is_told_that_our_log_is_empty() {
+    fn empty_log_is_reported_once_the_match_index_is_zero() {
         let mut waiting = Waiting::default();
         waiting.take(&heartbeat(2, 5));
         waiting.take(&heartbeat(3, 0));
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_are_answered_rarely_until_the_leader_believes_nothing() {
+    fn heartbeat_responses_are_rare_until_the_match_index_is_zero() {
         let start = Instant::now();
         let mut waiting = Waiting::default();
         let mut is_answered = |seconds, term, commit| {

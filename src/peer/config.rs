@@ -1,4 +1,4 @@
-//! The limits and times of the transport.
+//! Size limits and timeouts of the peer transport, passed to `Transport::new`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,34 +6,37 @@ use std::time::Duration;
 use super::codec::MESSAGE_BYTES_MAX;
 use crate::tls::Tls;
 
-/// The defaults match etcd's.
+/// Where etcd has a corresponding setting, the default is compatible with etcd's.
 #[derive(Clone, Debug)]
 pub struct TransportConfig {
-    /// For members with `https://` URLs.
+    /// Required for members with `https://` peer URLs.
     pub tls: Option<Tls>,
-    /// Also limits a POST body. A leader fills a MsgApp up to 1 MiB, or with one entry of any size.
+    /// Limit on a stream frame and on a POST body. A leader puts up to 1 MiB of entries into a
+    /// `MsgApp`, or a single entry of any size.
     pub frame_bytes_max: usize,
-    /// Total for all POST bodies being read.
+    /// Limit on the total size of all POST bodies being read.
     pub bodies_bytes_max: usize,
-    /// Time between link heartbeats on the streams we write; members wait five seconds.
+    /// Interval between link heartbeats on served streams. A member closes a stream after 5 s
+    /// without data.
     pub link_heartbeat: Duration,
-    /// A stream that we read is dead after this long without a byte.
+    /// A dialled stream is considered dead after this long without data.
     pub silence: Duration,
     pub answer_timeout: Duration,
-    /// Time between two polls of members and versions.
+    /// Interval between polls of the member list and the members' versions.
     pub poll_interval: Duration,
-    /// How long answers must have been muted before a snapshot is cut off. More than the
-    /// members' election timeout.
+    /// How long responses must have been withheld before a snapshot request is aborted. Must exceed
+    /// the primary's election timeout, after which the leader marks the learner inactive and does
+    /// not resend the snapshot (rule H13).
     pub hold_after_mute: Duration,
-    /// Folder for received databases until they are installed; must not be shared. Without one,
+    /// Directory for received databases until they are installed; must not be shared. Without it,
     /// every snapshot fails.
     pub spool: Option<PathBuf>,
     pub spool_free_bytes_min: u64,
     pub snapshot_bytes_max: u64,
-    /// A transfer that stalls for this long has failed. Allows for a leader with a slow disk.
+    /// A transfer fails if it stalls for this long. Allows for a leader with a slow disk.
     pub snapshot_silence: Duration,
-    /// How long a leader gets no answers after its snapshot failed. Doubles with each failure, and
-    /// must exceed `hold_after_mute`.
+    /// How long responses to a leader are withheld after its snapshot failed. Doubles with each
+    /// failure, and must exceed `hold_after_mute`.
     pub snapshot_retry_min: Duration,
     pub snapshot_retry_max: Duration,
 }

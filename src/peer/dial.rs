@@ -1,14 +1,15 @@
-//! Dials one stream of one member, reads it, and dials again when it ends. IO.
+//! Dials one stream of one member, reads it, and redials when it ends. The transport runs two such
+//! tasks per member, for all members, so that a new leader already has its streams. IO.
 //!
 //! ```text
-//! dial --200--> read --ends, silent, corrupt--> pause --> dial
-//!   |             +--unknown field--> report, never again
-//!   +--410 from our cluster--> report, once per 5 s from then on
-//!   +--all else--> pause, up to a second
+//! dial --200--> read --closed, idle or corrupt--> wait --> dial
+//!   |             +--unknown field--> report, stop dialling
+//!   +--410 from the primary--> report the removal, redial every 5 s
+//!   +--anything else--> back off, up to about a second
 //! ```
 //!
-//! A stream is read continuously, even if its messages are dropped: a member closes one that is not
-//! read for five seconds.
+//! A stream is read continuously, even if its messages are dropped. TCP backpressure is not an
+//! option: a member closes a stream that is not read for 5 s.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/stream.go` streamReader.
@@ -30,18 +31,18 @@ use super::version::Version;
 use crate::exit::with_causes;
 use crate::tls::http::Exchange;
 
-/// Shortest time between two dials of one stream: ten per second, as members do.
+/// Minimum interval between dials of one stream: ten per second, as in etcd.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 const DIAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// A stream that lasts less than this counts as one more failure.
+/// A stream that closes sooner than this counts as a failed dial.
 const STREAM_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// Time between two dials once a member answered that we are removed.
+/// Interval between dials after a member has reported the learner's removal.
 const REMOVED_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads one stream of one member until the member is gone.
+/// Reads one stream of one member until the member is removed or the transport stops.
 pub(super) async fn run(shared: Arc<Shared>, link: Arc<MemberLink>, kind: StreamKind) {
     let ended = link.ended.clone();
     let mut dialer = Dialer {
@@ -59,9 +60,9 @@ struct Dialer {
     shared: Arc<Shared>,
     link: Arc<MemberLink>,
     kind: StreamKind,
-    /// Consecutive dials that produced no lasting stream.
+    /// Consecutive dials that failed or whose stream closed early.
     failures: u32,
-    /// The answer last reported, which is not reported again until it changes.
+    /// The last refusal that was reported, to suppress repeats.
     reported: Option<DialAnswer>,
 }
 
@@ -69,7 +70,7 @@ enum DialOutcome {
     Streamed,
     Failed,
     Removed,
-    /// The stream carries a field that we do not know.
+    /// The stream carried an unknown field.
     Unknown,
 }
 
@@ -93,7 +94,7 @@ impl Dialer {
         }
     }
 
-    /// Waits until we know who we are and which version to claim.
+    /// Waits until the identity and the version to advertise are known.
     async fn joined(&self) -> Option<(Identity, Version)> {
         let mut identity = self.shared.identity.subscribe();
         let mut versions = self.shared.versions.subscribe();
@@ -155,11 +156,11 @@ impl Dialer {
         DialOutcome::Streamed
     }
 
-    /// Reads until the stream ends, and returns why it did.
+    /// Reads until the stream ends, and returns the reason.
     ///
-    /// A process that was suspended finds buffered data of a stream that the member has long
-    /// closed. If that counted as a live stream, we would answer the leader, which would then POST
-    /// its whole backlog.
+    /// After the process was suspended, the socket can still contain data of a stream that the
+    /// member closed long ago. Treating that stream as live would make the learner respond to the
+    /// leader, which would then POST its whole backlog.
     async fn read(
         &self,
         body: &mut Incoming,
@@ -242,7 +243,7 @@ impl Dialer {
     }
 }
 
-/// Marks the stream as up until dropped.
+/// Marks the stream as connected until dropped.
 struct Streaming<'a>(&'a Dialer);
 
 impl<'a> Streaming<'a> {
@@ -271,7 +272,7 @@ fn jittered(pause: Duration) -> Duration {
     pause + pause.mul_f64(fastrand::f64() / 4.0)
 }
 
-/// A member sends a link heartbeat every 1.7 s and closes a stream that takes nothing for 5 s.
+/// A member sends a link heartbeat every 1.7 s, and closes a stream when a write blocks for 5 s.
 const CLOSED_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
@@ -279,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_second_and_a_quarter() {
+    fn backoff_grows_to_at_most_1250_ms() {
         let bounds = [100, 200, 400, 800, 1000, 1000];
         for (failures, least) in (1..).zip(bounds) {
             let pause = backoff(failures);

@@ -1,40 +1,41 @@
-//! Filters the messages between the primary and the learner. Pure; the time is an argument.
+//! Filters the raft messages between the primary and the learner, and lists the hard rules of the
+//! peer protocol. The transport passes every message through it. Pure; the time is an argument.
 //!
-//! A learner has no vote, but the peer port trusts it completely. Each row is something that a
-//! learner can do to real members; each is impossible here, and has a test of its name in
-//! `tests/fast/peer/rules.rs`.
+//! A learner has no vote, but etcd's peer port trusts it completely. Each row is a way in which a
+//! learner can damage real members. Tests of rule Hn are named `hNN_...`, except for H17.
 //!
-//! | rule | what a learner must never do | else | kept by |
+//! | rule | a learner must never | or else | enforced by |
 //! | --- | --- | --- | --- |
-//! | H1 | answer a stream dial with 410 | the member exits | `answer` |
-//! | H2 | answer a POST with 403 | the member exits | `answer` |
-//! | H3 | name a release that is not a semantic version | the member crashes | [`Version`] |
-//! | H4 | write anything but zeros into a msgapp stream | the member crashes | `stream` |
-//! | H5 | propose nothing, or a broken conf change | the leader crashes | filter |
-//! | H6 | ask for a read index without an entry | the leader crashes, up to 3.6 | filter |
-//! | H7 | answer `/members/hashkv` without a header | the leader crashes | `routes` |
-//! | H8 | answer it with a wrong hash | the cluster refuses writes | `routes` |
-//! | H9 | propose broken member attributes | all crash, at each start | filter |
-//! | H10 | name a term above the leader's | the leader steps down | filter |
-//! | H11 | claim a release below the voters' | 3.5 lowers the cluster version | `poll` |
-//! | H12 | leave `/version` unanswered | the leader hangs, up to 3.5 | `routes` |
-//! | H13 | fail a snapshot, and answer heartbeats | ten snapshots a second | `pause` |
-//! | H14 | answer `/members` with an empty or old list | a new member does not start | `routes` |
-//! | H15 | answer `/downgrade/enabled` | a new member does not start | `routes` |
-//! | H16 | acknowledge entries that it may lose | endless appends, from 3.6 on | learner, filter |
-//! | H17 | read conf changes by raft-rs's numbers | it miscounts the voters | learner |
-//! | H18 | change the context of a heartbeat | the leader crashes, from 3.7 on | filter |
-//! | H19 | acknowledge more than the leader has | it crashes, or sends endless snapshots | filter |
+//! | H1 | respond to a stream dial with 410 | the member shuts down | `SafeStatus` |
+//! | H2 | respond to a POST with 403 | the member shuts down | `SafeStatus` |
+//! | H3 | send a non-semver `X-Server-Version` | the member panics | [`Version`] |
+//! | H4 | write non-zero bytes to a msgapp stream | the member panics | `ServedStream` |
+//! | H5 | propose no entry, or an invalid conf change | the leader panics | `Filter` |
+//! | H6 | send `MsgReadIndex` without one entry | the leader panics (to 3.6) | `Filter` |
+//! | H7 | serve `/members/hashkv` without a header | the leader panics | routes |
+//! | H8 | serve `/members/hashkv` with a wrong hash | cluster-wide CORRUPT alarm | routes |
+//! | H9 | propose invalid member attributes | all members crash-loop | `Filter` |
+//! | H10 | send a term above the leader's | the leader steps down | `Filter` |
+//! | H11 | advertise a version below the voters' | 3.5 lowers the cluster version | member poll |
+//! | H12 | leave a `/version` request hanging | the leader hangs (to 3.5) | routes |
+//! | H13 | fail a snapshot but respond to heartbeats | ten snapshots per second | `Pauses` |
+//! | H14 | serve an empty or outdated `/members` | a new member fails to start | routes |
+//! | H15 | guess `/downgrade/enabled` or `etcdcluster` | a new member fails to start | routes |
+//! | H16 | acknowledge entries that it can lose | endless appends (3.6+) | `AckGate`, `Filter` |
+//! | H17 | decode conf changes with raft-rs's enum | it miscounts the voters | `Membership` |
+//! | H18 | alter the context of a heartbeat | the leader panics (3.7+) | `Filter` |
+//! | H19 | acknowledge beyond the leader's log | a panic, or endless snapshots | `Filter` |
 //!
-//! This is the last check before the wire. It relies only on received messages:
+//! The filter is the last check before the network. It does not trust the learner, and relies only
+//! on the messages received and the durable index:
 //!
-//! - only answers to appends and heartbeats leave;
-//! - their term is never above one that a leader named;
-//! - an acknowledgement never exceeds the durable index, nor the last index that the member has
-//!   shown to have; the first does not hold for a voter, which is removed for good (module
-//!   `voter`);
-//! - the context in an answer to a heartbeat is empty, or one that the same member sent;
-//! - the same rejection leaves at most once per `REJECT_INTERVAL`.
+//! - only `MsgAppResp` and `MsgHeartbeatResp` are sent;
+//! - their term never exceeds the highest term received from a leader;
+//! - an acknowledgement never exceeds the last index that the recipient has shown to have;
+//! - an acknowledgement never exceeds the durable index, unless this member was made a voter, in
+//!   which case it must be removed and its id is never used again;
+//! - the context of a heartbeat response is empty, or echoes one that the same member sent;
+//! - an identical rejection is sent at most once per `REJECT_INTERVAL`.
 //!
 //! # Source
 //! etcd 3.7.1 and raft v3.7.0, `raft.go` stepLeader.
@@ -50,17 +51,19 @@ use super::kind::MessageKind;
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::raftpb::Message;
 
-/// Heartbeat contexts remembered for each member; 8 bytes each in all releases.
+/// Number of heartbeat contexts remembered per member. A context is 8 bytes in all etcd versions.
 const CONTEXTS_MAX: usize = 1024;
 
-/// Longest heartbeat context that is remembered, in bytes.
+/// Longer heartbeat contexts are not remembered, and so are never echoed.
 const CONTEXT_BYTES_MAX: usize = 64;
 
-/// Shortest time between two equal rejections: the leader's heartbeat interval. From 3.6 on a
-/// leader that believes we have more than we have would otherwise repeat itself at full speed.
+/// Minimum interval between identical rejections; equal to etcd's default heartbeat interval. From
+/// 3.6 on, a leader whose match index is beyond the learner's log responds to each rejection with
+/// the same append, which would otherwise loop at network speed (raft `tracker/progress.go`
+/// MaybeDecrTo).
 const REJECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a message may not leave.
+/// Why a message was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     #[error("messages of kind {number} never leave")]
@@ -94,8 +97,9 @@ pub enum Refused {
     QueueFull { to: MemberId },
 }
 
-/// The kind of a message that `peer` sent, if it is for the learner: an append or a heartbeat.
-/// Votes and orders to campaign must never reach the raft library, which would act on them.
+/// Returns the kind of a message from `peer` if the learner should receive it: an append or a
+/// heartbeat with the right sender and recipient. Vote requests and `MsgTimeoutNow` must never
+/// reach raft-rs, which acts on them even as a learner.
 #[must_use]
 pub fn for_learner(message: &Message, peer: MemberId, us: MemberId) -> Option<MessageKind> {
     let is_ours = message.to == us.0 && message.from == peer.0;
@@ -104,7 +108,7 @@ pub fn for_learner(message: &Message, peer: MemberId, us: MemberId) -> Option<Me
     (is_ours && is_wanted).then_some(kind)
 }
 
-/// Decides from the messages received which ones may be sent.
+/// Decides which messages may be sent, based on the messages received.
 #[derive(Debug)]
 pub struct Filter {
     us: MemberId,
@@ -114,19 +118,19 @@ pub struct Filter {
     members: BTreeMap<MemberId, Heard>,
 }
 
-/// Facts from the messages of one member.
+/// What one member's messages have shown about its state.
 #[derive(Debug, Default)]
 struct Heard {
     term: u64,
-    /// Highest index it has shown to have in this term.
+    /// The highest index that the member has shown to have in this term.
     last_index: u64,
-    /// An acknowledgement that was refused because it had not shown that entry.
+    /// An acknowledgement that was refused because it exceeded `last_index`, kept for a retry.
     early: Option<Message>,
     contexts: VecDeque<Bytes>,
     rejected: Option<(Rejection, Instant)>,
 }
 
-/// Term, index and hint.
+/// Term, index and reject hint.
 type Rejection = (u64, u64, u64);
 
 impl Filter {
@@ -141,12 +145,12 @@ impl Filter {
         }
     }
 
-    /// The primary counts us as a voter, until we are removed.
+    /// Allows acknowledgements above the durable index, because a voter must not delay commits.
     pub fn set_voter(&mut self) {
         self.is_voter = true;
     }
 
-    /// The standby holds everything up to `index`.
+    /// Records that entries up to `index` are durable in the standby.
     pub fn set_durable(&mut self, index: RaftIndex) {
         self.durable = index;
     }
@@ -155,8 +159,9 @@ impl Filter {
         self.members.remove(&member);
     }
 
-    /// A connection to a member closed. If the member restarts from old files, it may lack entries
-    /// that it had in the same term, and acknowledging those crashes it.
+    /// Call when a connection to the member closes. A member that restarts from an old data
+    /// directory can be missing entries that it had in the same term, and acknowledging those
+    /// crashes it (rule H19).
     pub fn forget_log(&mut self, member: MemberId) {
         if let Some(heard) = self.members.get_mut(&member) {
             heard.last_index = 0;
@@ -164,21 +169,20 @@ impl Filter {
         }
     }
 
-    /// The acknowledgement that was refused because `member` had not shown that entry, if it has by
-    /// now.
+    /// Returns the deferred acknowledgement once `member` has shown that it has the entry.
     pub fn take_early(&mut self, member: MemberId) -> Option<Message> {
         let heard = self.members.get_mut(&member)?;
         let shown = heard.last_index;
         heard.early.take_if(|early| early.index <= shown)
     }
 
-    /// Notes a message of `peer` that is for the learner, or a snapshot's.
+    /// Records an append, heartbeat or snapshot message from `peer`.
     pub fn note_received(&mut self, peer: MemberId, kind: MessageKind, message: &Message) {
         self.highest_term = self.highest_term.max(Term(message.term));
         self.members.entry(peer).or_default().note(kind, message);
     }
 
-    /// The highest term that a leader named.
+    /// The highest term received from a leader.
     #[must_use]
     pub fn highest_term(&self) -> Term {
         self.highest_term
@@ -237,7 +241,8 @@ impl Filter {
         is_echo.then_some(()).ok_or(Refused::Context)
     }
 
-    /// Term 0 stands for "local to a process" in the receiver, so it never leaves either.
+    /// Enforces rule H10. Term 0 is refused too: raft treats such a message as local to its
+    /// process.
     fn check_term(&self, term: u64) -> Result<(), Refused> {
         let term = Term(term);
         let highest = self.highest_term;
@@ -256,8 +261,8 @@ impl Heard {
             self.early = None;
         }
         if message.term == self.term {
-            // A heartbeat's `index` is not in use; its commit is in the sender's log, as is all
-            // that its snapshot covers.
+            // A heartbeat does not use `index`. The sender's log contains at least its commit
+            // index, and the index of any snapshot that it sends.
             let shown = match (kind, message.snapshot_metadata()) {
                 (MessageKind::Snap, Some(snapshot)) => snapshot.index,
                 (MessageKind::Snap | MessageKind::Heartbeat, _) => message.commit,
@@ -270,7 +275,7 @@ impl Heard {
             if self.contexts.len() == CONTEXTS_MAX {
                 self.contexts.pop_front();
             }
-            // A copy: a slice would keep the whole received buffer.
+            // Copied, because a slice would keep the whole receive buffer alive.
             self.contexts
                 .push_back(Bytes::copy_from_slice(&message.context));
         }

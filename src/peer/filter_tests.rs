@@ -28,7 +28,7 @@ fn outgoing(kind: MessageKind, term: u64, index: u64) -> Message {
     }
 }
 
-/// A filter that has heard a leader at term 3 with entries up to 100, and may ack up to 50.
+/// A filter with durable index 50 that has seen a leader of term 3 with entries up to 100.
 fn filter() -> Filter {
     let mut filter = Filter::new(US);
     filter.note_received(PEER, MessageKind::App, &received(MessageKind::App, 3, 100));
@@ -41,7 +41,7 @@ fn check(filter: &mut Filter, message: &Message) -> Result<(), Refused> {
 }
 
 #[test]
-fn nothing_leaves_before_a_leader_was_heard() {
+fn nothing_is_sent_before_a_message_from_a_leader() {
     let mut filter = Filter::new(US);
     let got = check(&mut filter, &outgoing(MessageKind::HeartbeatResp, 1, 0));
     let (term, highest) = (Term(1), Term(0));
@@ -49,7 +49,7 @@ fn nothing_leaves_before_a_leader_was_heard() {
 }
 
 #[test]
-fn only_answers_leave() {
+fn only_append_and_heartbeat_responses_are_sent() {
     for number in 0..30 {
         let mut message = outgoing(MessageKind::AppResp, 3, 0);
         message.r#type = number;
@@ -59,7 +59,7 @@ fn only_answers_leave() {
 }
 
 #[test]
-fn an_acknowledgement_stays_below_both_limits() {
+fn ack_is_limited_by_durable_index_and_leader_log() {
     let mut filter = filter();
     let ack = |index| outgoing(MessageKind::AppResp, 3, index);
     assert_eq!(check(&mut filter, &ack(50)), Ok(()));
@@ -75,7 +75,7 @@ fn an_acknowledgement_stays_below_both_limits() {
         check(&mut filter, &ack(101)),
         Err(Refused::NotShown { index, shown })
     );
-    // The same member as leader of a later term may have less.
+    // The same member can have a shorter log when it leads a later term.
     let again = received(MessageKind::App, 4, 60);
     filter.note_received(PEER, MessageKind::App, &again);
     let index = RaftIndex(100);
@@ -87,7 +87,7 @@ fn an_acknowledgement_stays_below_both_limits() {
 }
 
 #[test]
-fn an_acknowledgement_that_came_too_early_is_kept_while_it_may_be_true() {
+fn deferred_ack_is_kept_until_it_is_outdated() {
     let early = outgoing(MessageKind::AppResp, 3, 40);
     let refused = || {
         let mut filter = filter();
@@ -121,7 +121,7 @@ fn an_acknowledgement_that_came_too_early_is_kept_while_it_may_be_true() {
 }
 
 #[test]
-fn a_heartbeat_answer_echoes_or_is_empty() {
+fn heartbeat_response_context_is_an_echo_or_empty() {
     let mut filter = filter();
     let mut beat = received(MessageKind::Heartbeat, 3, 0);
     beat.context = Bytes::from_static(b"12345678");
@@ -141,7 +141,7 @@ fn a_heartbeat_answer_echoes_or_is_empty() {
 }
 
 #[test]
-fn an_echo_to_another_member_is_none() {
+fn context_is_not_echoed_to_a_different_member() {
     let mut filter = filter();
     let mut beat = received(MessageKind::Heartbeat, 3, 0);
     beat.context = Bytes::from_static(b"12345678");
@@ -152,7 +152,7 @@ fn an_echo_to_another_member_is_none() {
 }
 
 #[test]
-fn a_rejection_is_not_repeated_at_once() {
+fn identical_rejections_are_rate_limited() {
     let mut filter = filter();
     let now = Instant::now();
     let mut reject = outgoing(MessageKind::AppResp, 3, 2000);
@@ -170,7 +170,7 @@ fn a_rejection_is_not_repeated_at_once() {
 }
 
 #[test]
-fn contexts_are_bounded_and_the_newest_stay() {
+fn only_the_newest_contexts_are_remembered() {
     let mut filter = filter();
     for n in 0..2 * CONTEXTS_MAX {
         let mut beat = received(MessageKind::Heartbeat, 3, 0);
@@ -184,7 +184,7 @@ fn contexts_are_bounded_and_the_newest_stay() {
 }
 
 #[test]
-fn appends_and_heartbeats_between_us_and_the_sender_are_for_the_learner() {
+fn only_correctly_addressed_appends_and_heartbeats_pass() {
     let wanted = |message: &Message| for_learner(message, PEER, US);
     for kind in MessageKind::ALL {
         let is_wanted = [3, 8].contains(&kind.number());
@@ -201,9 +201,9 @@ fn appends_and_heartbeats_between_us_and_the_sender_are_for_the_learner() {
 }
 
 proptest! {
-    /// For any input, the messages that pass are harmless.
+    /// For any input, a message that passes the filter obeys the hard rules.
     #[test]
-    fn what_passes_is_harmless(
+    fn accepted_messages_obey_the_hard_rules(
         number in 0_u32..26, term in 0_u64..6, index in 0_u64..200, reject: bool,
         entries in 0_usize..3, context in proptest::collection::vec(any::<u8>(), 0..12),
         from in 8_u64..10, snapshot: bool,

@@ -1,4 +1,5 @@
-//! Reads a member's command-line flags from its client URL. IO.
+//! Reads a member's command-line flags from `/debug/vars` at its client URL. IO. Used by the
+//! preflight checks and by status, for example to find how much log a member retains.
 //!
 //! Settings from the environment or a configuration file are not visible there.
 //!
@@ -16,7 +17,7 @@ use crate::tls::Tls;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Flags {
     cmdline: Vec<String>,
-    /// The same answer has raft's view of the other members.
+    /// Raft's status, including the leader's progress for each member.
     #[serde(rename = "raft.status", default)]
     raft: serde_json::Value,
 }
@@ -44,14 +45,14 @@ impl Flags {
         found
     }
 
-    /// The entries that the member keeps when it cuts its log. The default is etcd's
-    /// `DefaultSnapshotCatchUpEntries`.
+    /// How many entries the member retains when it compacts its raft log, regardless of any
+    /// follower's progress. The default is etcd's `DefaultSnapshotCatchUpEntries`.
     #[must_use]
     pub fn log_kept(&self) -> u64 {
         self.number("snapshot-catchup-entries").unwrap_or(5_000)
     }
 
-    /// The highest index that another member has acknowledged; only the leader knows it.
+    /// The match index of `member`. Only the leader reports it.
     #[must_use]
     pub fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
         let index = self
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_read_as_go_does() {
+    fn flags_are_parsed_like_the_go_flag_package() {
         let cmdline = "etcd --name a --max-txn-ops=12 -experimental-snapshot-catchup-entries 7 \
                        --max-txn-ops=13 --pre-vote --quota-backend-bytes=x";
         let json = serde_json::json!({"cmdline": cmdline.split(' ').collect::<Vec<_>>(), "x": 1});

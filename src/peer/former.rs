@@ -1,7 +1,8 @@
-//! Asks the primary whether it ever had a member. IO.
+//! Asks the primary whether a given id was ever one of its members. The raft source uses this to
+//! detect a restored primary when the checkpoint has a different member id. IO.
 //!
-//! A member refuses the stream dial of a removed member with a different answer than that of an
-//! unknown one, and remembers removals for ever.
+//! A member rejects a stream dial from a removed id with 410, and one from an unknown id with 404.
+//! etcd remembers removed ids permanently.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go` streamHandler.
@@ -23,7 +24,7 @@ pub enum MemberHistory {
     Never,
 }
 
-/// Asks the voters about `former`; None if none of them can tell right now.
+/// Asks the voters about `former`. `None` if no voter gives a conclusive response.
 pub async fn ask(
     tls: Option<&Tls>,
     joined: &Enrollment,
@@ -53,7 +54,8 @@ async fn ask_one(
     let Identity { cluster, us } = joined.identity;
     let listing = fetch_members(tls, url, limit).await?;
     let lists = |id| listing.members.iter().any(|member| member.id == id);
-    // A member that has not applied our addition may not know of an earlier removal either.
+    // A member that has not yet applied the learner's addition may also have missed an earlier
+    // removal.
     if listing.cluster != cluster || !lists(us) {
         return Ok(None);
     }

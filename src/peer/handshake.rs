@@ -1,8 +1,10 @@
-//! The header rules between peers, in both directions. Pure.
+//! Builds and validates the HTTP headers of peer requests and responses, and classifies responses
+//! to stream dials. Used by the transport's clients and its server. Pure.
 //!
-//! We send `X-Server-From`, `X-Server-Version`, `X-Min-Cluster-Version`, `X-Etcd-Cluster-ID` and,
-//! on stream dials, `X-Raft-To`. `X-PeerURLs` is omitted on purpose: a member that does not know us
-//! yet would keep a connection to it for ever.
+//! Requests carry `X-Server-From`, `X-Server-Version`, `X-Min-Cluster-Version`, `X-Etcd-Cluster-ID`
+//! and, on stream dials, `X-Raft-To`. Ids are lower-case hexadecimal without leading zeros, and are
+//! compared as strings. `X-PeerURLs` is omitted on purpose: a member that does not know the learner
+//! yet would keep a permanent pipeline to those URLs.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/http.go`, `util.go`, `stream.go`; same in 3.3 to 3.6.
@@ -16,7 +18,7 @@ use super::version::{self, Version};
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::tls::http::HttpCall;
 
-/// Limit on the response to a POST or a refused stream dial.
+/// Size limit on the response to a POST or to a refused stream dial.
 pub(super) const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
 pub const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
@@ -25,25 +27,25 @@ pub const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-clust
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 
-/// Response bodies. Members match on these exact texts.
+/// Error response bodies. Members match on these exact strings.
 pub mod texts {
-    /// 412: the version headers do not fit.
+    /// 412: the version headers are incompatible.
     pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
-    /// 412: another cluster.
+    /// 412: the request is from a different cluster.
     pub const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
-    /// 412: a stream dial for another member.
+    /// 412: the stream dial is addressed to a different member.
     pub const TO_MISMATCH: &str = "to field mismatch";
-    /// 404: the dialling member is not known (yet).
+    /// 404: the sender is not a known member, or not yet.
     pub const SENDER_NOT_FOUND: &str = "error sender not found";
-    /// 404: the path names no stream.
+    /// 404: the path has no valid stream type.
     pub const INVALID_PATH: &str = "invalid path";
-    /// 404: the path names no member.
+    /// 404: the path has no valid member id.
     pub const INVALID_FROM: &str = "invalid from";
-    /// 400: the body broke off.
+    /// 400: the body is truncated.
     pub const UNREADABLE_MESSAGE: &str = "error reading raft message";
-    /// 400: the body is no raft message.
+    /// 400: the body is not a raft message.
     pub const UNDECODABLE_MESSAGE: &str = "error unmarshalling raft message";
-    /// 500: the message cannot be taken.
+    /// 500: the message was refused.
     pub const REFUSED_MESSAGE: &str = "error processing raft message";
 }
 
@@ -53,7 +55,7 @@ pub struct Identity {
     pub us: MemberId,
 }
 
-/// The request that opens a stream from member `to`.
+/// Builds the request that opens a stream from member `to`. The id in the path is the reader's own.
 pub(super) fn dial(
     identity: Identity,
     version: Version,
@@ -66,7 +68,7 @@ pub(super) fn dial(
     }
 }
 
-/// The request that delivers one encoded raft message.
+/// Builds the request that delivers one encoded raft message.
 pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCall {
     let mut headers = request_headers(identity, version, None);
     put(&mut headers, CONTENT_TYPE, "application/protobuf");
@@ -78,7 +80,8 @@ pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCal
     }
 }
 
-/// The same from a process that is no member. With `X-Server-From` the receiver would remember it.
+/// Builds `POST /raft` for a sender that is not a member. Omits `X-Server-From`, which would make
+/// the receiver remember the sender.
 #[must_use]
 pub fn post_as_outsider(cluster: ClusterId, version: Version, body: Bytes) -> HttpCall {
     let us = MemberId(0);
@@ -100,7 +103,9 @@ pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId
     headers
 }
 
-/// Headers of our answer to a stream dial or a POST.
+/// The headers of a response to a stream dial or a POST. A member drops a stream that has no
+/// `X-Server-Version`, and panics if the value is not a semantic version (rule H3;
+/// `rafthttp/util.go` serverVersion).
 #[must_use]
 pub fn response_headers(identity: Identity, version: Version) -> HeaderMap {
     let mut headers = HeaderMap::new();
@@ -109,14 +114,14 @@ pub fn response_headers(identity: Identity, version: Version) -> HeaderMap {
     headers
 }
 
-/// Why a request of a member is answered with 412.
+/// Why a member's request is rejected with 412.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderRefusal {
-    /// The version headers do not fit, or cannot be read.
+    /// The version headers are incompatible or malformed.
     IncompatibleVersion,
-    /// Another cluster, or none named.
+    /// The cluster id is different or missing.
     ClusterMismatch,
-    /// A stream dial that means another member, or names none.
+    /// `X-Raft-To` of a stream dial is different or missing.
     ToMismatch,
 }
 
@@ -131,7 +136,8 @@ impl HeaderRefusal {
     }
 }
 
-/// Checks the headers that all raft requests carry. `version`: the release we claim to be.
+/// Checks the headers common to all raft requests. `version` is the etcd version that the learner
+/// advertises.
 pub fn check_request(
     headers: &HeaderMap,
     identity: Identity,
@@ -163,7 +169,7 @@ pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     text(headers, &SERVER_FROM).and_then(MemberId::parse_hex)
 }
 
-/// The peer URLs that a member sends of itself.
+/// The sender's own peer URLs, from `X-PeerURLs`.
 pub fn peer_urls(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let urls = text(headers, &HeaderName::from_static("x-peerurls"));
     urls.into_iter().flat_map(|urls| urls.split(','))
@@ -174,29 +180,30 @@ pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
     text(headers, &CLUSTER_ID).and_then(ClusterId::parse_hex)
 }
 
-/// A member's answer to our stream dial.
+/// A member's response to a stream dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialAnswer {
     /// 200: the body is the stream.
     Streaming,
-    /// 404: that member has not applied our addition yet. Ordinary while joining.
+    /// 404: the member has not applied the learner's addition yet. Normal while joining.
     NotKnownYet,
-    /// 410 from a member of our cluster: we were removed, for good.
+    /// 410 from a member of the primary: the learner was removed. This is the only reliable signal,
+    /// because the conf change that removes a member does not always reach it.
     Removed,
-    /// 412, or 410 from a stranger: another cluster answers at this URL.
+    /// 412, or 410 with a different cluster id: another cluster responds at this URL.
     ClusterMismatch {
-        /// None if the answer does not name it.
+        /// `None` if the response has no cluster id.
         theirs: Option<ClusterId>,
     },
-    /// 412: another member answers at this URL.
+    /// 412: a different member responds at this URL.
     ToMismatch,
-    /// 412: it refuses our version.
+    /// 412: the member rejects the advertised version.
     IncompatibleVersion,
-    /// Anything else: not etcd, a bug of ours, or a proxy.
+    /// Anything else: a server other than etcd, a proxy, or a bug in etcd-syncer.
     Unexpected(StatusCode),
 }
 
-/// `body` matters only if the status is not 200.
+/// Classifies the response to a stream dial. `body` is ignored for status 200.
 #[must_use]
 pub fn read_dial_answer(
     status: StatusCode,
@@ -235,7 +242,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// Values are ids, versions and constants, so they are always valid.
+/// Values are ids, versions and constants, which are always valid header values.
 fn put(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
@@ -261,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn our_requests_carry_the_five_headers_and_no_urls() {
+    fn requests_carry_five_headers_and_no_peer_urls() {
         let headers = request_headers(IDENTITY, OURS, Some(MemberId(0xa)));
         let mut shown: Vec<_> = headers
             .iter()
@@ -282,14 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn a_members_dial_passes() {
+    fn valid_dial_from_a_member_is_accepted() {
         assert_eq!(check_request(&dial(), IDENTITY, OURS), Ok(()));
         assert_eq!(check_to(&dial(), IDENTITY), Ok(()));
         assert_eq!(sender(&dial()), Some(MemberId(7)));
     }
 
     #[test]
-    fn each_wrong_header_has_its_refusal() {
+    fn each_invalid_header_gets_the_matching_error() {
         let cases = [
             (SERVER_VERSION, None, HeaderRefusal::IncompatibleVersion),
             (
@@ -325,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_our_dials_are_told_apart() {
+    fn dial_responses_are_classified() {
         let ours = response_headers(IDENTITY, OURS);
         let mut strange = HeaderMap::new();
         strange.insert(CLUSTER_ID, HeaderValue::from_static("2"));

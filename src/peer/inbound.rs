@@ -7,17 +7,18 @@ use crate::etcd::pb::raftpb::Message;
 #[derive(Debug, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "nearly all are messages")]
 pub enum Inbound {
-    /// An append or a heartbeat, from the member that it names, to us. Its fields are not checked.
+    /// A `MsgApp` or `MsgHeartbeat`. Only its type, sender and recipient have been validated.
     Message(Message),
-    /// A leader has sent a snapshot, and waits for the answer.
+    /// A leader has sent a snapshot and is waiting for the HTTP response.
     Snapshot(Received),
-    /// A member of our cluster says that we were removed. Final.
+    /// A member of the primary reports that the learner was removed. Removal is permanent.
     Removed { by: MemberId },
-    /// Another cluster answers at a member's URL.
+    /// A different cluster responds at a member's URL.
     ClusterMismatch {
         at: MemberId,
         theirs: Option<ClusterId>,
     },
-    /// A message has a field this version does not know: nothing more may be applied.
+    /// A message has a field unknown to this release of etcd-syncer. No further entry may be
+    /// applied.
     Unknown { from: MemberId, what: String },
 }

@@ -1,7 +1,7 @@
-//! Looks up our member id in the primary. IO.
+//! Looks up the learner's member id in the primary, before the transport joins. IO.
 //!
-//! A learner cannot predict its ID: the member that added it hashed the time of day into it. So the
-//! members are asked for their list, and we are the one with our advertised URL.
+//! A learner cannot compute its own id, because the member that added it hashed the current time
+//! into it. So the lookup fetches `/members` and finds the member with the advertised peer URL.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/membership/member.go` computeMemberID.
@@ -33,9 +33,9 @@ pub enum Lookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrollment {
     pub identity: Identity,
-    /// Ascending by id, including us.
+    /// Sorted by id, including the learner.
     pub members: Vec<Member>,
-    /// Of the first member that answers; None if no one does.
+    /// From the member whose list was used; `None` if its `/version` request failed.
     pub versions: Option<Versions>,
 }
 
@@ -59,7 +59,7 @@ pub enum JoinError {
          own"
     )]
     RunningMember { name: String, url: String },
-    /// Added with our URL, but not as a learner, or made a voter later.
+    /// The member with the learner's URL was added without `--learner`, or was promoted later.
     #[error("{}", self.to_message())]
     Voter { url: String, found: Box<Enrollment> },
     #[error("members {one} and {other} both have the URL {url}: remove the wrong one")]
@@ -84,7 +84,7 @@ impl ToMessage for JoinError {
     }
 }
 
-/// The error of each URL.
+/// The error for each URL that was tried.
 #[derive(Debug)]
 pub struct Causes(pub Vec<(String, members::FetchError)>);
 
@@ -98,10 +98,10 @@ impl fmt::Display for Causes {
     }
 }
 
-/// Asks all `primary_peer_urls` at once for the member with `advertised_url`.
+/// Queries all `primary_peer_urls` concurrently for the member with `advertised_url`.
 ///
-/// URLs are compared as text, without a slash at the end. `limit`: for each request. Members that
-/// have not applied our addition yet do not list us: ask again.
+/// URLs are compared as strings, ignoring a trailing slash. `limit` is the timeout per request. A
+/// member lists the learner only after applying its addition, so retry on `NotListed`.
 pub async fn find_self(
     tls: Option<&Tls>,
     primary_peer_urls: &[String],
@@ -131,12 +131,13 @@ pub async fn find_self(
     Ok(lookup)
 }
 
-/// How long the others may take once a member lists us: a host that is down does not answer.
+/// How long to wait for the remaining members once one lists the learner. A host that is down would
+/// otherwise delay the lookup until the timeout.
 const GRACE: Duration = Duration::from_secs(1);
 
 type Answers = Vec<(String, Result<Listing, members::FetchError>)>;
 
-/// Also returns the URL whose answer was used.
+/// Also returns the URL whose response was used.
 fn read_answers(answers: Answers, advertised_url: &str) -> Result<(Lookup, String), JoinError> {
     let mut listings = Vec::new();
     let mut causes = Vec::new();
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn we_are_the_learner_with_our_url() {
+    fn learner_is_found_by_its_advertised_url() {
         let listed = [member(1, "http://a", false), member(2, "http://us", true)];
         let answers = vec![
             silent("x"),
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_list_us_says_so() {
+    fn missing_learner_is_reported_as_not_listed() {
         let listed = [member(1, "http://a", false)];
         let (lookup, _) = read_answers(vec![answer("y", 5, &listed)], "http://us").unwrap();
         let members = listed.to_vec();
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_right_is_an_error() {
+    fn invalid_member_lists_are_errors() {
         let voter = vec![answer("y", 5, &[member(2, "http://us", false)])];
         let twice = vec![answer(
             "y",

@@ -1,13 +1,13 @@
-//! The kinds of raft messages, by their numbers on the wire.
+//! The raft message types and their wire numbers, used by the transport and the learner.
 
 use crate::etcd::ids::MemberId;
 use crate::etcd::pb::raftpb::{Message, SnapshotMetadata};
 
-/// The discriminant is the number in `raftpb.Message.type`.
+/// The discriminant is the value of `raftpb.Message.type`.
 ///
 /// # Source
-/// raft v3.7.0 `raftpb/raft.proto`, `MessageType`; 0 to 18 are the same in all releases since 3.3,
-/// and those from 19 on never leave a process.
+/// raft v3.7.0 `raftpb/raft.proto`, `MessageType`. Types 0 to 18 are the same in all etcd versions
+/// since 3.3; types from 19 on are local to a process and never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum MessageKind {
@@ -20,7 +20,7 @@ pub enum MessageKind {
     AppResp,
     Vote,
     VoteResp,
-    /// A snapshot; comes only inside `POST /raft/snapshot`.
+    /// A snapshot; only sent in the body of `POST /raft/snapshot`.
     Snap,
     Heartbeat,
     HeartbeatResp,
@@ -41,7 +41,7 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
-    /// Every kind, at the position of its number.
+    /// All kinds, indexed by wire number.
     pub const ALL: [Self; 24] = [
         Self::Hup,
         Self::Beat,
@@ -79,7 +79,7 @@ impl MessageKind {
         u32::from(self as u8)
     }
 
-    /// A reply of this kind to `message`, without an index.
+    /// Builds a response of this kind to `message`, with only the addresses and the term set.
     #[must_use]
     pub fn answer(self, us: MemberId, message: &Message) -> Message {
         Message {
@@ -93,7 +93,7 @@ impl MessageKind {
 }
 
 impl Message {
-    /// The index of an append's last entry, or the one it starts after if it is empty.
+    /// The index of an append's last entry or, if it has no entries, the preceding index.
     pub(crate) fn last_index(&self) -> u64 {
         self.entries.last().map_or(self.index, |entry| entry.index)
     }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_the_wire() {
+    fn discriminants_match_the_wire_numbers() {
         for (number, kind) in (0..).zip(MessageKind::ALL) {
             assert_eq!(kind.number(), number);
             assert_eq!(MessageKind::from_number(number), Some(kind));

@@ -1,19 +1,20 @@
-//! Tests whether members can reach our URL before we are added. IO.
+//! Tests whether members can reach the learner's peer URL before the learner is added. Used by the
+//! preflight checks of `attach`. IO.
 //!
 //! ```text
-//! we      POST /raft, with our URL --> member
-//! member  POST /raft, its answer   --> our URL
+//! probe   POST /raft, with the URL in X-PeerURLs --> member
+//! member  POST /raft, with its raft response     --> that URL
 //! ```
 //!
-//! A member answers an unknown sender at the URL in the request. We send a pre-vote for term 1: it
-//! is the only raft message that never changes its receiver's state, and for a past term the answer
-//! is always no.
+//! A member responds to an unknown sender at the URL in the request's `X-PeerURLs` header. The
+//! probe sends a pre-vote for term 1: a pre-vote is the only raft message that never changes the
+//! receiver's state, and one for a past term is always rejected.
 //!
-//! A member remembers the URL until it restarts, so each URL always uses the same sender id.
+//! A member remembers the URL until it restarts, so a given URL always uses the same sender id.
 //!
 //! # Source
-//! etcd 3.4 to 3.7 `rafthttp/http.go` addRemoteFromRequest, `rafthttp/transport.go` AddRemote;
-//! raft `raft.go` Step, for a message with a lower term.
+//! etcd 3.4 to 3.7 `rafthttp/http.go` addRemoteFromRequest, `rafthttp/transport.go` AddRemote; raft
+//! `raft.go` Step, for a message with a lower term.
 
 use std::time::Duration;
 
@@ -32,22 +33,22 @@ use crate::tls::Tls;
 use crate::tls::http::{HttpCall, HttpError, Reply};
 
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
-/// Every cluster that has ever had a leader is beyond it.
+/// Any cluster that has elected a leader has a higher term.
 const FIRST_TERM: u64 = 1;
 
-/// Asks the members of one cluster to connect to one URL.
+/// Makes the members of a cluster connect to a given URL.
 #[derive(Debug)]
 pub struct Knock<'a> {
     pub tls: Option<&'a Tls>,
     pub cluster: ClusterId,
-    /// Ours. It must have a port and no path, or members cannot read it.
+    /// The learner's peer URL. Members can parse it only if it has a port and no path.
     pub url: &'a str,
     /// Timeout of each request.
     pub limit: Duration,
 }
 
 impl Knock<'_> {
-    /// A made-up id that depends only on the cluster and the URL.
+    /// A synthetic member id, derived from the cluster id and the URL.
     fn caller(&self) -> Identity {
         let text = format!("{}{}", self.cluster, self.url);
         Identity {
@@ -56,7 +57,8 @@ impl Knock<'_> {
         }
     }
 
-    /// Success means only that the member accepted the request, not that it reaches us.
+    /// Asks `member` to connect back. Success means only that it accepted the request, not that it
+    /// can reach the URL.
     pub async fn ask(
         &self,
         member: MemberId,
@@ -83,7 +85,7 @@ impl Knock<'_> {
         Ok(())
     }
 
-    /// Connects to the URL ourselves, as this visitor.
+    /// Connects to the URL from this host, with `visitor` as the sender id.
     pub async fn visit(&self, visitor: MemberId) -> Result<(), FetchError> {
         let caller = Identity {
             us: visitor,
@@ -94,7 +96,7 @@ impl Knock<'_> {
         self.send(self.url, call).await.map(drop)
     }
 
-    /// Whether a process of this program listens there, and waits to be added.
+    /// Whether an etcd-syncer instance is listening at the URL and waiting to be added.
     pub async fn is_waiting(&self) -> bool {
         let reply = self.send(self.url, HttpCall::get("/members")).await;
         let is_ours = |reply: Reply| {
@@ -110,5 +112,5 @@ impl Knock<'_> {
     }
 }
 
-/// Our answer to `GET /members` before we have joined.
+/// The body of the response to `GET /members` before joining. `is_waiting` matches on it.
 pub(super) const MEMBERS_UNKNOWN: &str = "member list not known";

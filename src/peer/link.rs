@@ -1,4 +1,5 @@
-//! The connection state of one member: URLs, streams and send queues.
+//! The connection state of one member: its URLs, streams and send queues. Shared by the transport's
+//! tasks for that member.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +22,7 @@ pub(super) enum StreamKind {
 impl StreamKind {
     pub(super) const ALL: [Self; 2] = [Self::MsgApp, Self::Message];
 
-    /// As in request paths.
+    /// The name used in request paths.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::MsgApp => "msgapp",
@@ -37,7 +38,7 @@ impl StreamKind {
     }
 }
 
-/// Only answers are queued, of about 60 bytes each.
+/// Only responses are queued, of about 60 bytes each. The queue sizes are the same as etcd's.
 const STREAM_QUEUE_MESSAGES: usize = 4096;
 const POST_QUEUE_MESSAGES: usize = 64;
 const SNAPSHOT_REQUESTS_MAX: usize = 4;
@@ -47,15 +48,15 @@ pub(crate) struct MemberLink {
     pub(super) id: MemberId,
     /// Cancelled when the member is removed or the transport stops.
     pub(super) ended: CancellationToken,
-    /// Its dial tasks have been started.
+    /// Whether the dial tasks have been started.
     pub(super) is_dialled: AtomicBool,
-    /// A permit for each snapshot request in progress. A leader has one, and may have an older one
-    /// from before it lost and regained leadership.
+    /// One permit per snapshot request in progress. A leader has one such request, and possibly an
+    /// older one: etcd does not cancel the request when it loses leadership.
     pub(super) snapshots: Semaphore,
     pauses: Mutex<Pauses>,
-    /// Which streams that we dialled are up, by [`StreamKind`].
+    /// Whether each stream dialled by the learner is connected, indexed by [`StreamKind`].
     dialled: [AtomicBool; 2],
-    /// The send queues of the streams that the member dialled, by [`StreamKind`].
+    /// The send queues of the streams dialled by the member, indexed by [`StreamKind`].
     served: Mutex<[Option<mpsc::Sender<Bytes>>; 2]>,
     posts: mpsc::Sender<Bytes>,
     post_queue: Mutex<Option<mpsc::Receiver<Bytes>>>,
@@ -81,7 +82,8 @@ impl MemberLink {
         }
     }
 
-    /// Returns the send queue for a newly dialled stream, and closes that of the previous one.
+    /// Returns the send queue for a newly dialled stream. As in etcd, it replaces the previous
+    /// stream of that kind, whose queue is closed.
     pub(super) fn serve(&self, kind: StreamKind) -> mpsc::Receiver<Bytes> {
         let (sender, queue) = mpsc::channel(STREAM_QUEUE_MESSAGES);
         lock(&self.served)[kind as usize] = Some(sender);
@@ -93,7 +95,7 @@ impl MemberLink {
         sender.filter(|sender| !sender.is_closed())
     }
 
-    /// Ends a stream that the member dialled.
+    /// Closes a stream that the member dialled.
     pub(super) fn hang_up(&self, kind: StreamKind) {
         lock(&self.served)[kind as usize] = None;
     }
@@ -114,19 +116,19 @@ impl MemberLink {
         self.dialled[kind as usize].store(is_up, Ordering::Relaxed);
     }
 
-    /// The queue of messages to be POSTed; None if it was taken before.
+    /// The queue of messages to POST; `None` after the first call.
     pub(super) fn take_post_queue(&self) -> Option<mpsc::Receiver<Bytes>> {
         lock(&self.post_queue).take()
     }
 
-    /// The URL to be tried now; one of several after [`MemberLink::turn_url`].
+    /// The peer URL to try now. [`MemberLink::turn_url`] selects the next one.
     pub(super) fn url(&self) -> Option<String> {
         let urls = lock(&self.urls);
         let position = self.position.load(Ordering::Relaxed);
         urls.get(position.checked_rem(urls.len())?).cloned()
     }
 
-    /// The URL just tried does not work: try the next one.
+    /// Switches to the member's next peer URL after a failure.
     pub(super) fn turn_url(&self) {
         self.position.fetch_add(1, Ordering::Relaxed);
     }
@@ -140,7 +142,7 @@ impl MemberLink {
             return match stream.try_send(codec::encode_message(message)) {
                 Ok(()) => Some(()),
                 Err(mpsc::error::TrySendError::Full(_)) => None,
-                // It has just ended.
+                // The stream closed just now.
                 Err(mpsc::error::TrySendError::Closed(_)) => self.post(message),
             };
         }

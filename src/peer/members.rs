@@ -1,4 +1,5 @@
-//! Asks members who is in the cluster and which release they run. IO.
+//! Fetches the member list, the etcd version and the clock from a member's peer URL. Used by the
+//! member lookup, the member poll and the preflight checks. IO.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/etcdhttp/peer.go` peerMembersHandler, `version.go`.
@@ -19,7 +20,7 @@ use crate::tls::http::{HttpCall, HttpError, Reply};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
     pub cluster: ClusterId,
-    /// Ascending by ID.
+    /// Sorted by id.
     pub members: Vec<Member>,
 }
 
@@ -27,13 +28,13 @@ pub struct Listing {
 pub enum FetchError {
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// A 404, which is how client ports answer.
+    /// Status 404, which a client port returns for these paths.
     #[error("this looks like a client port; peer URLs usually end in 2380")]
     NoPeerPort,
     #[error("status {status}: {text}")]
     Status {
         status: StatusCode,
-        /// Beginning of the body.
+        /// The start of the response body.
         text: String,
     },
     #[error("not an etcd member's response")]
@@ -50,7 +51,7 @@ pub enum FetchError {
     Starting,
 }
 
-/// A member needs a few hundred bytes.
+/// Generous: each member takes a few hundred bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 pub async fn fetch_members(
@@ -72,15 +73,16 @@ pub async fn fetch_members(
     Ok(Listing { cluster, members })
 }
 
-/// A new member lists its `--initial-cluster` until the log tells it better, and there every
-/// learner looks like a voter. Its own record has a name and no client URLs until then.
+/// Detects a list that comes from `--initial-cluster`, in which every learner looks like a voter. A
+/// new member serves that list until it has caught up with the log. Until then its own record has a
+/// name but no client URLs.
 fn is_from_flags(members: &[Member], url: &str) -> bool {
     let url = url.trim_end_matches('/');
     let own = members
         .iter()
         .find(|member| member.peer_urls.iter().any(|own| own == url));
     let is_new = |member: &Member| !member.name.is_empty() && member.client_urls.is_empty();
-    // It may have been asked under another name than it lists.
+    // The member may have been queried under a host name other than the one it lists.
     let are_all_new =
         || members.iter().any(is_new) && members.iter().all(|member| member.client_urls.is_empty());
     members.iter().all(|member| !member.is_learner) && own.map_or_else(are_all_new, is_new)
@@ -113,7 +115,7 @@ pub async fn fetch_clock(
     clock(&json.now).ok_or(FetchError::NoTime { text: json.now })
 }
 
-/// Reads a time with the offset of its zone, as members write it.
+/// Parses an RFC 3339 time. Members include their UTC offset, which `humantime` does not accept.
 fn clock(text: &str) -> Option<SystemTime> {
     if text.ends_with('Z') {
         return humantime::parse_rfc3339(text).ok();
@@ -168,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_joins_does_not_make_us_a_voter() {
+    fn list_from_initial_cluster_flags_is_detected() {
         let listing = |our_name: &str, published: &str| -> Vec<Member> {
             let text = format!(
                 r#"[{{"id":1,"peerURLs":["http://old"],"name":"old"{published}}},
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_all_zones_are_read() {
+    fn times_with_any_utc_offset_are_parsed() {
         let utc = clock("2026-01-31T03:12:09.5Z").unwrap();
         for text in ["2026-01-31T04:12:09.5+01:00", "2026-01-30T21:42:09.5-05:30"] {
             assert_eq!(clock(text), Some(utc), "{text}");

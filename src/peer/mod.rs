@@ -1,23 +1,29 @@
-//! The transport between us and the members of the primary: etcd's peer protocol. IO.
+//! etcd's peer protocol (`rafthttp`), between the learner and the members of the primary. IO. The
+//! raft source runs one [`Transport`] per instance. This directory contains the peer port's HTTP
+//! server, the clients that dial and poll members, the stream codec, and snapshot spooling.
 //!
 //! ```text
 //!               members                                 learner
 //!   GET /members, /version <-- poll, join
-//!   their streams          <-- dial --> codec --+--> filter --> Inbound
-//!   POST /raft             --> server ----------+       |
-//!   POST /raft/snapshot    --> server --> spool --------|-----> Inbound
-//!   our streams            <-- server <--+              |
+//!   members' streams       <-- dial --> codec --+--> filter --> Inbound
+//!   POST /raft             --> server ----------+
+//!   POST /raft/snapshot    --> server --> spool --------------> Inbound
+//!   streams served here    <-- server <--+
 //!   POST /raft             <-- post <----+--- link <-- filter <-- Transport::send
 //! ```
 //!
-//! A member's peer port trusts every client, and several mistakes of a learner crash it. So all
-//! output passes one of two checks: [`filter`] for messages (it lists these mistakes), and
-//! `server::answer` for status codes.
+//! The reader of a stream is the side that dials it, so there are four streams per member: two in
+//! each direction. Messages fall back to `POST /raft` while a stream is down. Order is not
+//! guaranteed between channels, or between POSTs.
 //!
-//! Before there is a learner, [`knock`] finds out whether members can reach us.
+//! A member's peer port trusts every client, and several mistakes by a learner crash the member.
+//! All output therefore passes one of two checks: [`filter`] for messages (it lists these mistakes
+//! as the hard rules H1 to H19), and `SafeStatus` for HTTP status codes.
 //!
-//! Deliberately absent: any connection pool, looking into the databases that are spooled,
-//! `X-PeerURLs` in the name of a learner, and everything that would propose an entry.
+//! Before the learner is added, [`knock`] tests whether members can reach its URL.
+//!
+//! Deliberately absent: a connection pool (members close idle connections after 5 s), parsing of
+//! spooled databases, `X-PeerURLs` under the learner's id, and any way to propose an entry.
 //!
 //! # Source
 //! etcd 3.4 to 3.7 `server/etcdserver/api/rafthttp`.

@@ -1,9 +1,9 @@
-//! How long a member is left without answers after its snapshot failed. Pure; the time is an
-//! argument.
+//! Exponential backoff after a failed snapshot: how long the transport withholds all responses from
+//! the leader that sent it (rule H13). Pure; the time is an argument.
 //!
-//! A leader sends its whole database again with the next heartbeat that is answered, a tenth of a
-//! second later. Without answers it does not, and counts us as inactive. So after each failure the
-//! member gets no answers for a while, twice as long as the last time.
+//! After a failure, a leader resends its whole database at the next heartbeat response, 100 ms
+//! later. Without responses it marks the learner inactive and sends no snapshot. The backoff
+//! doubles with each consecutive failure.
 //!
 //! # Source
 //! raft v3.7.0 `raft.go` stepLeader, MsgSnapStatus and MsgHeartbeatResp.
@@ -16,7 +16,7 @@ pub(super) struct Pause {
     pub(super) until: Instant,
 }
 
-/// The pauses of one member, as long as its snapshots fail.
+/// The backoff state of one member.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
     failures: u32,
@@ -24,7 +24,7 @@ pub(super) struct Pauses {
 }
 
 impl Pauses {
-    /// Begins a pause of `min` after the first failure, and of `max` at most.
+    /// Starts a backoff period: `min` after the first failure, doubling up to `max`.
     pub(super) fn begin(&mut self, now: Instant, min: Duration, max: Duration) -> Pause {
         let doublings = self.failures.min(20);
         self.failures = self.failures.saturating_add(1);
@@ -36,7 +36,7 @@ impl Pauses {
         pause
     }
 
-    /// A snapshot was installed.
+    /// Call after a snapshot was installed.
     pub(super) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -54,7 +54,7 @@ mod tests {
     const MAX: Duration = Duration::from_secs(60);
 
     #[test]
-    fn pauses_double_up_to_a_limit_and_start_over_after_a_success() {
+    fn backoff_doubles_up_to_the_limit_and_resets_on_success() {
         let start = Instant::now();
         let mut pauses = Pauses::default();
         let mut waits = |count: usize| -> Vec<u64> {

@@ -1,12 +1,12 @@
-//! Polls the primary for its member list and the releases of its voters. IO.
+//! The transport's task that polls the primary for its member list and the voters' versions. IO.
 //!
-//! The list tells where to dial. A member is new when any member lists it and gone when none does;
-//! lists differ for a moment, because each member answers from the entries that it has applied. Up
-//! to 3.5 a member that was restarted goes through old lists again, so a list without us does not
-//! count; if there are no others for long, we are gone.
+//! The list determines which members are dialled. Lists can differ briefly, because each member
+//! responds from its own applied state. So a member is added when any list contains it, and removed
+//! when none does. Up to etcd 3.5, a restarted member replays its old lists, so a list without the
+//! learner is ignored. If only such lists arrive for a while, the learner counts as removed.
 //!
-//! Our own `/version` mirrors the smallest of the voters: anything lower would lower the cluster
-//! version of a 3.5 cluster, none at all would keep it from rising.
+//! The learner's own `/version` mirrors the voter with the lowest version. A lower value would
+//! lower the cluster version of a 3.5 cluster (rule H11), and no value would block an upgrade.
 //!
 //! # Source
 //! etcd 3.5 to 3.7 `server/etcdserver/cluster_util.go` decideClusterVersion,
@@ -47,7 +47,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         };
         tokio::select! {
             never = Box::pin(poll.run()) => match never {},
-            // Until we joined, we may be removed and added again.
+            // Before joining, the learner can be removed and added again under a new id.
             changed = joined.changed() => if changed.is_err() {
                 return;
             },
@@ -58,29 +58,30 @@ pub(super) async fn run(shared: Arc<Shared>) {
 struct Poll {
     shared: Arc<Shared>,
     identity: Identity,
-    /// The last answer of each member.
+    /// The last `/version` response of each member.
     versions: BTreeMap<MemberId, Versions>,
-    /// Another cluster that was reported last.
+    /// The last foreign cluster id that was reported, to suppress repeats.
     stranger: Option<ClusterId>,
     listed: ListedBy,
 }
 
-/// Whether the primary still lists us. Pure; the time is an argument.
+/// Detects that the primary no longer lists the learner. Pure; the time is an argument.
 #[derive(Debug, Default)]
 struct ListedBy {
-    /// Members that have listed us.
+    /// Members that have listed the learner at some point.
     by: BTreeSet<MemberId>,
-    /// Since when no responding member lists us.
+    /// Since when no responding member has listed the learner.
     left_out: Option<Instant>,
 }
 
-/// A member that was restarted has replayed its log by then.
+/// Long enough for a restarted member to replay its log.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
 impl ListedBy {
-    /// `by` list us now, `not_by` respond and do not. Once we count as removed, returns a member
-    /// that stopped listing us. A primary restored from a backup gives no other sign, as it has
-    /// never heard of us.
+    /// Records one poll: the members in `by` list the learner, those in `not_by` responded without
+    /// it. Once the learner counts as removed, returns a member that stopped listing it. A primary
+    /// restored from a backup gives no other signal: it does not know the id, so it never responds
+    /// with 410.
     fn note(&mut self, now: Instant, by: &[MemberId], not_by: &[MemberId]) -> Option<MemberId> {
         self.by.extend(by);
         let former = not_by.iter().find(|member| self.by.contains(member));
@@ -118,7 +119,7 @@ impl Poll {
                 Some(listing) if listing.cluster != self.identity.cluster => {
                     self.report_stranger(member, listing.cluster).await;
                 }
-                // Every cluster has members, so an empty list means nothing.
+                // Every cluster has members, so an empty list is meaningless.
                 Some(listing) if listing.members.is_empty() => {}
                 Some(listing) if self.is_in(&listing.members) => {
                     if is_voter(self.identity.us, &listing.members) {
@@ -134,7 +135,7 @@ impl Poll {
         let answering = by.iter().chain(&not_by).copied().collect();
         self.shared.answering.send_replace(answering);
         let gone = self.listed.note(Instant::now(), &by, &not_by);
-        // Before we join there is no learner to tell.
+        // Before joining, there is no learner to notify.
         if let Some(by) = gone.filter(|_| *self.shared.is_active.borrow()) {
             self.shared.note_removed(by).await;
         }
@@ -158,7 +159,7 @@ impl Poll {
         members.iter().any(|member| member.id == self.identity.us)
     }
 
-    /// Records the releases of the voters, and claims the lowest as ours.
+    /// Records the voters' versions, and advertises the lowest as the learner's own (rule H11).
     fn mirror(&mut self) {
         let smallest = {
             let roster = self.shared.roster.borrow();
@@ -220,24 +221,24 @@ mod tests {
     }
 
     #[test]
-    fn we_are_gone_once_nobody_has_listed_us_for_long() {
+    fn learner_counts_as_removed_after_being_unlisted_for_10_s() {
         let (a, b, c) = (MemberId(1), MemberId(2), MemberId(3));
         let start = Instant::now();
         let mut listed = ListedBy::default();
         let mut note = |second, by: &[_], not_by: &[_]| {
             listed.note(start + Duration::from_secs(second), by, not_by)
         };
-        // One that has not applied our addition yet, and is left alone with that.
+        // A member that has not applied the addition yet, even if no other member responds.
         assert_eq!(note(0, &[a, b], &[c]), None);
         assert_eq!(note(1, &[], &[c]), None);
         assert_eq!(note(90, &[], &[c]), None);
-        // One that was restarted, while another one lists us, or until it does itself.
+        // A restarted member, while another member lists the learner or until it has caught up.
         assert_eq!(note(100, &[b], &[a]), None);
         assert_eq!(note(190, &[b], &[a]), None);
         assert_eq!(note(200, &[], &[a]), None);
         assert_eq!(note(209, &[], &[a]), None);
         assert_eq!(note(210, &[a], &[]), None);
-        // Again and again.
+        // A poll without responses restarts the timer.
         assert_eq!(note(300, &[], &[a]), None);
         assert_eq!(note(305, &[], &[]), None);
         assert_eq!(note(310, &[], &[a]), None);
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_is_gone_when_nobody_lists_it() {
+    async fn merged_list_is_the_union_of_all_lists() {
         let (a, b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
         assert!(merge(Vec::new()).is_none());
         let lists = vec![vec![a.clone(), c.clone()], vec![a.clone(), b.clone()]];

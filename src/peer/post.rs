@@ -1,7 +1,8 @@
-//! POSTs our messages to a member that has not dialled our message stream. IO.
+//! Sends messages by `POST /raft` to a member that has not dialled the learner's message stream.
+//! The transport runs one such task per member. IO.
 //!
-//! That happens only briefly, after joining or after its stream broke. Requests go one at a time,
-//! each on its own connection. Undeliverable messages are dropped, which raft tolerates.
+//! This is needed only briefly, after joining or after a stream broke. Requests are sent one at a
+//! time, each on a new connection. Undeliverable messages are dropped, which raft tolerates.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub(super) async fn run(
     }
 }
 
-/// True if the member accepted the message.
+/// Returns whether the member accepted the message. Only 204 means success.
 async fn post(shared: &Shared, link: &MemberLink, message: Bytes) -> bool {
     let (Some((identity, version)), Some(url)) = (shared.joined(), link.url()) else {
         return false;

@@ -1,4 +1,5 @@
-//! State shared by the tasks of the transport.
+//! State shared by the transport's server, dial, poll and POST tasks, and the paths that every
+//! incoming and outgoing message takes through the filter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,7 @@ use crate::etcd::ids::{ClusterId, MemberId, Term};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
-/// A cluster has few members, but a client can claim any id.
+/// Bounds memory: a cluster has few members, but a client can send any id.
 const VISITORS_MAX: usize = 256;
 const CALLERS_MAX: usize = 32;
 
@@ -31,32 +32,32 @@ const CALLERS_MAX: usize = 32;
 pub(super) struct Shared {
     pub(super) config: Arc<TransportConfig>,
     pub(super) stats: Arc<Stats>,
-    /// To the learner, which drains it promptly.
+    /// Queue to the learner, which drains it promptly.
     inbound: mpsc::Sender<Inbound>,
     pub(super) transfers: Transfers,
     pub(super) identity: watch::Sender<Option<Identity>>,
-    /// The members of the primary, ascending by id, including us.
+    /// The primary's members, sorted by id, including the learner.
     pub(super) roster: watch::Sender<Vec<Member>>,
     pub(super) versions: watch::Sender<Option<Versions>>,
-    /// Every release that a voter runs.
+    /// The etcd versions that the voters run.
     pub(super) releases: watch::Sender<BTreeSet<Version>>,
-    /// False while we only answer probes and version requests.
+    /// False until `Transport::join`, while only probes and version requests are served.
     pub(super) is_active: watch::Sender<bool>,
     pub(super) muted_since: watch::Sender<Option<Instant>>,
-    /// The primary counts us as a voter.
+    /// Whether the primary counts this member as a voter.
     pub(super) is_voter: watch::Sender<bool>,
-    /// A member of our cluster said that we were removed.
+    /// The member that reported the learner's removal.
     pub(super) removed_by: watch::Sender<Option<MemberId>>,
-    /// Members that answered the last poll.
+    /// The members that responded to the last poll.
     pub(super) answering: watch::Sender<BTreeSet<MemberId>>,
-    /// A member has reached us under our member id.
+    /// Whether any member has contacted this instance under its member id.
     pub(super) is_met: AtomicBool,
-    /// Wakes the poll of the members.
+    /// Triggers an immediate poll of the members.
     pub(super) refresh: Notify,
-    /// A permit for each byte of the request bodies being read.
+    /// One permit per byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
     visitors: Mutex<BTreeMap<MemberId, std::time::Instant>>,
-    /// The clusters and peer URLs that callers claim while we have not joined.
+    /// The cluster ids and peer URLs in the headers of requests received before joining.
     callers: Mutex<BTreeSet<(ClusterId, String)>>,
     links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
     filter: Mutex<Filter>,
@@ -92,7 +93,7 @@ impl Shared {
         *self.identity.borrow()
     }
 
-    /// Our identity and the release we claim to be, once both are known.
+    /// The learner's identity and the etcd version that it advertises, once both are known.
     pub(super) fn joined(&self) -> Option<(Identity, Version)> {
         Some((self.identity()?, (*self.versions.borrow())?.server))
     }
@@ -101,7 +102,7 @@ impl Shared {
         lock(&self.visitors)
     }
 
-    /// `from` is the id that the request claims, unverified.
+    /// `from` comes from a request header and is not verified.
     pub(super) fn note_visitor(&self, from: MemberId) {
         let mut visitors = self.visitors();
         if visitors.len() >= VISITORS_MAX {
@@ -114,7 +115,7 @@ impl Shared {
         lock(&self.callers)
     }
 
-    /// Both are unverified claims of a request.
+    /// Both values come from request headers and are not verified.
     pub(super) fn note_caller(&self, cluster: ClusterId, url: &str) {
         let mut callers = self.callers();
         if callers.len() >= CALLERS_MAX {
@@ -162,18 +163,19 @@ impl Shared {
         }
     }
 
-    /// Does nothing once the learner has stopped.
+    /// Queues an event for the learner. No-op once the learner has stopped.
     pub(super) async fn pass(&self, inbound: Inbound) {
         let _stopped = self.inbound.send(inbound).await;
     }
 
-    /// A member says that we were removed, which is final.
+    /// Records that a member reported the learner's removal, and notifies the learner.
     pub(super) async fn note_removed(&self, by: MemberId) {
         self.removed_by.send_replace(Some(by));
         self.pass(Inbound::Removed { by }).await;
     }
 
-    /// Passes a message from `peer` to the learner, or drops it.
+    /// Passes a message from `peer` to the learner, unless the filter drops it or the transport
+    /// acknowledges it on the learner's behalf.
     pub(super) async fn take_message(&self, us: MemberId, peer: MemberId, message: Message) {
         let Some(kind) = filter::for_learner(&message, peer, us) else {
             self.stats.messages_dropped.increment();
@@ -189,11 +191,11 @@ impl Shared {
         self.pass(Inbound::Message(message)).await;
     }
 
-    /// Notes that the primary counts us as a voter. That ends with our removal only.
+    /// Records that the primary counts this member as a voter, which lasts until it is removed.
     ///
-    /// From then on we refuse msgapp streams, which carry nothing anyway, so members consider us
-    /// down. They then allow our removal at any time, and a leader that shuts down does not
-    /// transfer leadership to us.
+    /// From then on, dials of the msgapp stream are refused. That stream carries no data in this
+    /// direction, but without it members consider this member down. They then allow its removal at
+    /// any time, and a leader that shuts down does not transfer leadership to it.
     ///
     /// # Source
     /// etcd 3.7.1 `server/etcdserver/api/rafthttp/stream.go` streamReader.run,
@@ -208,7 +210,8 @@ impl Shared {
         }
     }
 
-    /// While we acknowledge everything, no snapshot holds a leader up.
+    /// Cancels the open snapshot transfer if the transport acknowledges everything, so that the
+    /// leader does not wait for the installation.
     pub(super) fn release_leader(&self) {
         if self.acknowledges()
             && let Some(transfer) = self.transfers.latest()
@@ -224,13 +227,14 @@ impl Shared {
         self.is_met.store(false, Ordering::Relaxed);
     }
 
-    /// True if the primary needs our answers and the learner gives none.
+    /// Whether the transport acknowledges on the learner's behalf: this member is a voter, so the
+    /// primary needs its responses, but the learner is muted or not running.
     pub(super) fn acknowledges(&self) -> bool {
         let is_silent = self.muted_since.borrow().is_some() || !*self.is_active.borrow();
         is_silent && *self.is_voter.borrow()
     }
 
-    /// Acknowledges a leader's message on behalf of the learner.
+    /// Acknowledges a leader's message on the learner's behalf.
     pub(super) fn acknowledge(&self, us: MemberId, kind: MessageKind, message: &Message) {
         let is_past = Term(message.term) < self.filter().highest_term();
         let answer = voter::acknowledge(us, kind, message).filter(|_| !is_past);
@@ -255,7 +259,7 @@ impl Shared {
         self.transfers.note_term(highest);
     }
 
-    /// Reports a field we do not know; false if `error` is about something else.
+    /// Reports an unknown field to the learner. Returns false for any other kind of error.
     pub(super) async fn report_unknown(&self, from: MemberId, error: &codec::CodecError) -> bool {
         if !matches!(error, codec::CodecError::Unknown { .. }) {
             return false;
@@ -266,7 +270,7 @@ impl Shared {
         true
     }
 
-    /// Sends a message by the stream the member dialled, else by a POST.
+    /// Sends a message on the stream that the member dialled, or by POST if there is none.
     pub(super) fn send(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
         let sent = self.try_send(to, message);
         if sent.is_err() {
@@ -277,7 +281,8 @@ impl Shared {
         sent
     }
 
-    /// Sends an acknowledgement that came too early, if there is one that may leave now.
+    /// Sends the acknowledgement that the filter deferred, if the member has since shown that it
+    /// has the entry. Returns whether one was sent.
     pub(super) fn send_early(&self, to: MemberId) -> bool {
         let early = self.filter().take_early(to);
         early.is_some_and(|early| self.send(to, &early).is_ok())

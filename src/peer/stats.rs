@@ -1,4 +1,4 @@
-//! Counters of the transport.
+//! The transport's counters, read by status and metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,9 +27,9 @@ impl Counter {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// The stream of appends that we dial.
+    /// The dialled stream that carries appends.
     MsgApp,
-    /// The stream of all other messages that we dial.
+    /// The dialled stream that carries all other messages.
     Message,
     /// `POST /raft`.
     Post,
@@ -40,7 +40,7 @@ pub enum Channel {
 impl Channel {
     pub const ALL: [Self; 4] = [Self::MsgApp, Self::Message, Self::Post, Self::Snapshot];
 
-    /// Name in metrics.
+    /// The name used in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -56,32 +56,32 @@ impl Channel {
 pub struct Stats {
     bytes_received: [Counter; 4],
     pub messages_delivered: Counter,
-    /// Messages that are not for a learner, or not for this one.
+    /// Incoming messages of a type that a learner ignores, or with a wrong sender or recipient.
     pub messages_dropped: Counter,
-    /// Outgoing messages that the filter refused, or for which there was no room.
+    /// Outgoing messages that were not queued, for any reason in `Refused`.
     pub refused: Counter,
     pub rejects_sent: Counter,
-    /// Messages lost after they were accepted for sending.
+    /// Messages that were queued, but whose POST failed.
     pub send_failures: Counter,
-    /// Gauge: streams that we dialled and read.
+    /// Gauge: open streams that the learner dialled and reads.
     pub streams_dialled: Counter,
-    /// Gauge: streams that members dialled and we write.
+    /// Gauge: open streams that members dialled and the learner writes.
     pub streams_served: Counter,
     /// Streams closed because of a decoding error.
     pub stream_errors: Counter,
     pub snapshots_begun: Counter,
-    /// Snapshots received to their end.
+    /// Snapshots whose database was received completely.
     pub snapshots_received: Counter,
-    /// Snapshots whose leader was told that they are installed.
+    /// Snapshots reported as installed.
     pub snapshots_installed: Counter,
-    /// Snapshots that were not received to their end, or not installed.
+    /// Snapshots that were received incompletely, or not installed.
     pub snapshots_failed: Counter,
-    /// Snapshots whose leader went away, or sent another one, before there was an answer.
+    /// Snapshots whose request was cancelled before the response, for any reason in `Cancelled`.
     pub snapshots_cancelled: Counter,
 }
 
 impl Stats {
-    /// Without headers.
+    /// Excludes HTTP headers.
     #[must_use]
     pub fn bytes_received(&self, channel: Channel) -> u64 {
         self.bytes(channel).value()

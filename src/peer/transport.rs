@@ -1,4 +1,5 @@
-//! The handle of the transport, and its tasks. IO.
+//! The public handle of the peer transport, and the loop that starts its tasks. IO. The raft source
+//! runs and joins it; the learner sends through it; status reads from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,29 +27,30 @@ use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 use crate::tls::Port;
 
-/// The learner is never busy for long. An append is at most 1 MiB, unless one entry is larger.
+/// A short queue is enough because the learner never blocks for long. Each append is at most 1 MiB,
+/// unless a single entry is larger.
 const INBOX_MAX: usize = 64;
 
-/// Which streams between us and a member are up.
+/// Which streams between the learner and one member are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberStreams {
     pub member: MemberId,
-    /// We read its appends.
+    /// The stream that carries the member's appends.
     pub msgapp_dialled: bool,
-    /// We read its other messages.
+    /// The stream that carries the member's other messages.
     pub message_dialled: bool,
-    /// It reads our answers.
+    /// The stream that carries the learner's responses to the member.
     pub message_served: bool,
 }
 
-/// Handle of the transport; cheap to clone.
+/// Handle to the peer transport; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Transport {
     shared: Arc<Shared>,
 }
 
 impl Transport {
-    /// Drain the returned queue promptly: members drop a stream that is not read for five seconds.
+    /// Drain the returned queue promptly: a member closes a stream that is not read for 5 s.
     #[must_use]
     pub fn new(config: TransportConfig) -> (Self, mpsc::Receiver<Inbound>) {
         let (inbound, inbox) = mpsc::channel(INBOX_MAX);
@@ -56,11 +58,11 @@ impl Transport {
         (Self { shared }, inbox)
     }
 
-    /// Serves, dials and polls until `ended`. Before [`Transport::join`] it only serves, with
-    /// refusals that do no harm: members dial within milliseconds of our addition.
+    /// Serves, dials and polls until `ended` is cancelled. Members dial within milliseconds of
+    /// `member add`, so the port is served even before [`Transport::join`], with harmless errors.
     ///
     /// # Cancel safety
-    /// Use `ended`, and await the end: tasks would go on for a moment if this were dropped.
+    /// Cancel `ended` and await this future. If it is dropped, its tasks keep running briefly.
     pub async fn run(&self, port: Arc<Port>, ended: CancellationToken) {
         self.clear_spool().await;
         let tasks = TaskTracker::new();
@@ -84,7 +86,7 @@ impl Transport {
         match tokio::task::spawn_blocking(move || spool::clear(&folder)).await {
             Ok(Ok(0)) | Err(_) => {}
             Ok(Ok(count)) => tracing::debug!(count, "removed an earlier process's snapshots"),
-            // The next snapshot will show whether it still matters.
+            // Not fatal: if the problem persists, the next snapshot reports it.
             Ok(Err(error)) => tracing::warn!(%error, "cannot prepare the spool"),
         }
     }
@@ -108,7 +110,7 @@ impl Transport {
                     tasks.spawn(link.ended.clone().run_until_cancelled_owned(posting));
                 }
             }
-            // Both live as long as the transport.
+            // Cannot fail: both senders live as long as the transport.
             let _changed = tokio::select! {
                 changed = roster.changed() => changed,
                 changed = active.changed() => changed,
@@ -116,8 +118,9 @@ impl Transport {
         }
     }
 
-    /// Answers probes and version requests but refuses streams, since another replica may be acting
-    /// as this member. Does nothing once we have joined.
+    /// Sets the identity without becoming active: probes and version requests are served, but
+    /// streams are refused, because another instance may be acting as this member. No-op after
+    /// `join`.
     pub fn introduce(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
         if *self.shared.is_active.borrow() {
             return;
@@ -133,41 +136,42 @@ impl Transport {
         self.set_members(members);
     }
 
-    /// From now on we are this member of this cluster, which has these members and versions.
+    /// Starts acting as this member: dials the other members and accepts their streams.
     ///
     /// # Panics
-    /// If we joined before: an identity never changes.
+    /// If called twice: the identity never changes after joining.
     pub fn join(&self, identity: Identity, members: Vec<Member>, versions: Option<Versions>) {
         self.introduce(identity, members, versions);
         let before = self.shared.is_active.send_replace(true);
         assert!(!before, "joined before");
     }
 
-    /// Whether the primary's member list or log makes us a voter. Only our removal ends that.
+    /// Whether the primary's member list or log shows this member as a voter. etcd cannot demote a
+    /// voter, so only removal ends this state.
     #[must_use]
     pub fn is_voter(&self) -> watch::Receiver<bool> {
         self.shared.is_voter.subscribe()
     }
 
-    /// The log has made us a voter. From now on acknowledgements may exceed the durable index, and
-    /// while muted the transport sends them itself.
+    /// Records that the log promoted this member to a voter. From then on acknowledgements may
+    /// exceed the durable index, and while muted the transport sends them itself.
     pub fn set_voter(&self) {
         self.shared.set_voter();
     }
 
-    /// True once a member has reached us under our member id.
+    /// Whether any member has contacted this instance under its member id.
     #[must_use]
     pub fn is_met(&self) -> bool {
         self.shared.is_met.load(Ordering::Relaxed)
     }
 
-    /// The member that said that we were removed, once one did. That is final.
+    /// The member that reported the learner's removal, if any. Removal is permanent.
     #[must_use]
     pub fn removed_by(&self) -> watch::Receiver<Option<MemberId>> {
         self.shared.removed_by.subscribe()
     }
 
-    /// The members that answered the last poll.
+    /// The members that responded to the last poll.
     #[must_use]
     pub fn answering(&self) -> BTreeSet<MemberId> {
         self.shared.answering.borrow().clone()
@@ -178,11 +182,11 @@ impl Transport {
         self.shared.identity()
     }
 
-    /// Dials new members, disconnects removed ones, and uses new URLs from the next dial on. Does
-    /// nothing until our identity is known.
+    /// Dials new members, disconnects removed ones, and uses changed URLs from the next dial on.
+    /// No-op until the identity is known.
     ///
-    /// The transport polls the list itself. A learner that replays old conf changes must call
-    /// [`Transport::refresh`] instead.
+    /// The transport polls the member list itself. A learner that replays old conf changes has an
+    /// outdated list, and must call [`Transport::refresh`] instead.
     pub fn set_members(&self, mut members: Vec<Member>) {
         let Some(identity) = self.shared.identity() else {
             return;
@@ -191,31 +195,31 @@ impl Transport {
         self.shared.set_roster(identity.us, members);
     }
 
-    /// Polls the members now: the log has a conf change.
+    /// Polls the members immediately. Called when the log contains a conf change.
     pub fn refresh(&self) {
         self.shared.refresh.notify_one();
     }
 
-    /// Ascending by id, including us; empty before we join.
+    /// Sorted by id, including the learner. Empty until the identity is known.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.shared.roster.borrow().clone()
     }
 
-    /// The versions we claim: those of the oldest voter. None until a member has reported its own.
+    /// The versions that the learner advertises: those of the voter with the lowest version. `None`
+    /// until a member has reported its version.
     #[must_use]
     pub fn versions(&self) -> Option<Versions> {
         *self.shared.versions.borrow()
     }
 
-    /// Every release that a voter runs, as far as they answered; several while the primary is being
-    /// upgraded.
+    /// The etcd versions that the voters have reported; more than one during a rolling upgrade.
     #[must_use]
     pub fn releases(&self) -> BTreeSet<Version> {
         self.shared.releases.borrow().clone()
     }
 
-    /// Asks a member which release it runs; none if it does not answer.
+    /// Queries a member's etcd version. `None` if the member does not respond.
     pub async fn release_of(&self, member: MemberId) -> Option<Version> {
         let url = self.shared.link(member)?.url()?;
         let config = &self.shared.config;
@@ -224,8 +228,9 @@ impl Transport {
         Some(versions.server)
     }
 
-    /// While muted, nothing is sent to any member, and snapshots that come are cut, unread, after
-    /// [`TransportConfig::hold_after_mute`]. A voter acknowledges and drops everything instead.
+    /// While muted, no message is sent to any member, and incoming snapshot requests are aborted
+    /// unread after [`TransportConfig::hold_after_mute`]. If this member is a voter, the transport
+    /// acknowledges and discards all messages instead.
     pub fn set_muted(&self, is_muted: bool) {
         self.shared.muted_since.send_if_modified(|since| {
             let changes = since.is_some() != is_muted;
@@ -237,25 +242,26 @@ impl Transport {
         self.shared.release_leader();
     }
 
-    /// The standby holds everything up to `index`: no acknowledgement beyond leaves.
+    /// Records that entries up to `index` are durable in the standby. Acknowledgements above it are
+    /// refused (rule H16).
     pub fn set_durable(&self, index: RaftIndex) {
         self.shared.filter().set_durable(index);
     }
 
-    /// Queues a message without waiting. It may still be lost.
+    /// Queues a message without blocking. Delivery is not guaranteed.
     pub fn send(&self, to: MemberId, message: &Message) -> Result<(), Refused> {
         self.shared.send(to, message)
     }
 
-    /// Gives up the stream by which a member gets our messages. They go by POST, each on a
-    /// connection of its own, until it dials again.
+    /// Closes the stream that carries the learner's messages to a member. Until the member redials,
+    /// each message is POSTed on a new connection.
     pub fn change_connection(&self, to: MemberId) {
         if let Some(link) = self.shared.link(to) {
             link.hang_up(StreamKind::Message);
         }
     }
 
-    /// Fails the transfer that is being received from this leader, if there is one.
+    /// Aborts the snapshot transfer that is being received from this leader, if any.
     pub fn fail_snapshot(&self, from: MemberId, why: &dyn std::fmt::Display) {
         if let Some(transfer) = self.shared.transfers.latest()
             && transfer.offer.from == from
@@ -265,7 +271,6 @@ impl Transport {
         }
     }
 
-    /// The progress of the latest transfer.
     #[must_use]
     pub fn snapshot_progress(&self) -> Option<TransferProgress> {
         Some(self.shared.transfers.latest()?.progress())
@@ -276,13 +281,14 @@ impl Transport {
         &self.shared.stats
     }
 
-    /// The cluster and the peer URL of each member that called before we joined, as it claims them.
+    /// The cluster id and peer URL of each member that connected before `join`, taken from request
+    /// headers and not verified.
     #[must_use]
     pub fn callers(&self) -> Vec<(ClusterId, String)> {
         self.shared.callers().iter().cloned().collect()
     }
 
-    /// The time of the last request from each claimed member id.
+    /// The time of the last request per sender id. The ids are not verified.
     #[must_use]
     pub fn visitors(&self) -> BTreeMap<MemberId, std::time::Instant> {
         self.shared.visitors().clone()

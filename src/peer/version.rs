@@ -1,18 +1,18 @@
-//! Releases of members and their cluster, in headers and in `/version`. Pure.
+//! The etcd versions of members and of their cluster, as used in peer headers and `/version`. Pure.
 
 use std::fmt;
 
 pub use crate::etcd::version::Version;
 
-/// etcd's default for a missing version header.
+/// The version that etcd assumes when a version header is missing.
 pub(crate) const ABSENT: Version = Version::new(2, 0, 0);
-/// The oldest cluster version that 3.3 to 3.7 work with, and so do we.
+/// `MinClusterVersion` of etcd 3.3 to 3.7, which the learner advertises too.
 pub const OLDEST_CLUSTER: Version = Version::new(3, 0, 0);
 
-/// The version the members of a cluster have agreed on.
+/// The version that the members of a cluster have agreed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterVersion {
-    /// Nothing agreed on yet: the first seconds of a cluster.
+    /// Only during the first seconds of a new cluster.
     Undecided,
     Decided(Version),
 }
@@ -36,13 +36,13 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// The content of a `/version` answer, of members and of ours.
+/// The content of a `/version` response, from a member or from the learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     pub server: Version,
-    /// Version of the cluster, as that server sees it.
+    /// The cluster version known to that server.
     pub cluster: ClusterVersion,
-    /// Version of the storage format; since 3.6.
+    /// The storage format version; reported since etcd 3.6.
     pub storage: Option<Version>,
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_cluster_has_no_version() {
+    fn undecided_cluster_version_is_parsed_and_printed() {
         let decided = ClusterVersion::Decided(Version::new(3, 5, 0));
         for (text, version) in [
             ("not_decided", ClusterVersion::Undecided),

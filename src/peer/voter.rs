@@ -1,17 +1,19 @@
-//! Our answers once the primary counts us as a voter, although we never vote. Pure.
+//! The responses that the transport sends by itself when the primary counts this member as a voter.
+//! etcd-syncer never votes, even then. Pure.
 //!
-//! This learner was promoted, or added without `--learner`. The primary's writes, including our
-//! removal, may now need our acknowledgement. So everything a leader sends is acknowledged at once,
-//! whether we keep it or not.
+//! This happens if the learner was promoted, or was added without `--learner`. The primary's
+//! writes, including the removal of this member, may then need its acknowledgement. So every
+//! message from a leader is acknowledged immediately, whether or not its entries are kept.
 //!
-//! That loses nothing. Commits and elections both need a majority, and any two majorities share a
-//! member. Since we never vote, the shared member is not us: it has the committed entry, and votes
-//! for no candidate that lacks it. This also holds for two memberships that differ by one member,
-//! so while we are being promoted or removed. A test below enumerates these majorities.
+//! No committed write is lost this way. Commits and elections both need a majority, and any two
+//! majorities share a member. This member never votes, so the shared member is a real one: it has
+//! the committed entry, and does not vote for a candidate without it. The same holds for two
+//! configurations that differ by one member, and so during the promotion and the removal. A test
+//! below enumerates these majorities.
 //!
-//! A member that did this must never be a learner again: the leader believes that it has entries
-//! which it may have dropped, and from 3.6 on never sends them again. It is removed, and added
-//! again under a new id.
+//! A member that has done this must never act as a learner again: the leader's match index covers
+//! entries that may have been dropped, and from 3.6 on the leader never resends them. The member
+//! must be removed, and added again under a new id.
 //!
 //! # Source
 //! raft v3.7.0 `raft.go` stepLeader; `quorum/majority.go`.
@@ -21,14 +23,15 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb::Message;
 
-/// True if this list has the member, and not as a learner. Releases before 3.5.31 and 3.6.12 make a
-/// voter of a learner whose URLs are changed: in their lists at once, in raft at a later start.
+/// Whether the list contains `us` as a voter. In etcd before 3.5.31 and 3.6.12, `member update`
+/// turns a learner into a voter: immediately in the member list, and in raft after a later restart
+/// (`membership/cluster.go` UpdateRaftAttributes).
 pub(super) fn is_voter(us: MemberId, members: &[Member]) -> bool {
     let mut members = members.iter();
     members.any(|member| member.id == us && !member.is_learner)
 }
 
-/// The answer to a message of a leader that acknowledges all of it.
+/// Builds the response that acknowledges a leader's message in full.
 pub(super) fn acknowledge(us: MemberId, kind: MessageKind, message: &Message) -> Option<Message> {
     match (kind, message.snapshot_metadata()) {
         (MessageKind::Heartbeat, _) => Some(Message {
@@ -52,19 +55,19 @@ mod tests {
     use super::*;
     use crate::etcd::pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
 
-    /// Our bit in a set of members.
+    /// This member's bit in a set of members.
     const US: u32 = 1;
 
-    /// The smallest majorities of these voters.
+    /// The minimal majorities of these voters.
     fn majorities(voters: u32) -> impl Iterator<Item = u32> {
         let least = voters.count_ones() / 2 + 1;
         (0..=voters).filter(move |set| set & !voters == 0 && set.count_ones() == least)
     }
 
     #[test]
-    fn what_is_committed_with_our_help_is_known_to_whoever_elects_a_leader() {
+    fn commit_and_election_quorums_share_a_real_member() {
         let mut counted = 0;
-        // Other members and us, and every membership that is one change away.
+        // Each cluster size, and every configuration that is one change away from it.
         for others in 1..=9_u32 {
             let all = (1_u32 << (others + 1)) - 1;
             let neighbours = (0..=others + 1).map(|member| all ^ (1 << member));
@@ -75,7 +78,7 @@ mod tests {
                         counted += 1;
                     }
                 }
-                // The other way round: committed before or after the change, elected by these.
+                // The reverse: committed in the changed configuration, elected in the original one.
                 for committed in majorities(now).filter(|set| set & US != 0) {
                     for elects in majorities(all).filter(|set| set & US == 0) {
                         assert_ne!(committed & elects & !US, 0, "{all:b} {now:b}");
@@ -87,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_a_leader_sends_is_acknowledged() {
+    fn every_leader_message_is_acknowledged_in_full() {
         let us = MemberId(9);
         let message = |entries: &[u64]| Message {
             from: 1,

@@ -1,4 +1,4 @@
-//! The learner's buffers against a simulated leader.
+//! Tests of `ReceiveBuffer` with a simulated leader.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const LEADER: u64 = 1;
 const ENTRY_BYTES: usize = 1000;
 
 #[test]
-fn what_is_not_durable_is_counted_by_index() {
+fn undurable_bytes_are_tracked_per_index() {
     let mut undurable = Undurable {
         first: RaftIndex(5),
         ..Undurable::default()
@@ -33,7 +33,7 @@ fn what_is_not_durable_is_counted_by_index() {
 }
 
 #[test]
-fn what_contradicts_itself_is_counted_and_changes_nothing() {
+fn malformed_messages_are_counted_and_ignored() {
     let node = RaftNode::new(US, Cut::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let entry = |(index, term)| Entry {
@@ -76,8 +76,8 @@ fn what_contradicts_itself_is_counted_and_changes_nothing() {
     assert_eq!(buffer.node.last_index(), RaftIndex(2));
 }
 
-/// A leader with a log of plain entries and etcd's view of one follower: probe or replicate, a
-/// window of unacknowledged messages, and a network that may turn a burst around.
+/// A model of an etcd leader's progress for one follower: the probe and replicate states, and a
+/// window of unacknowledged messages. Its log contains only normal entries.
 struct Leader {
     last: u64,
     matched: u64,
@@ -164,7 +164,7 @@ impl Leader {
         }
     }
 
-    /// A heartbeat was answered: one slot of a stuck window is freed, a probe goes out again.
+    /// A heartbeat response frees one slot of a full window, or lets the probe be sent again.
     fn heartbeat(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
@@ -192,8 +192,8 @@ impl World {
         }
     }
 
-    /// One round trip: a burst of the leader, answers, and a standby that takes in `durable` more
-    /// entries.
+    /// One round trip: the leader sends a burst, the learner responds, and `durable` more entries
+    /// become durable.
     fn round(&mut self, backwards: bool, durable: u64) {
         let mut burst = self.leader.send();
         if backwards {
@@ -228,7 +228,7 @@ impl World {
         self.most_held = self.most_held.max(self.buffer.held_bytes());
     }
 
-    /// Rounds until everything is durable.
+    /// Runs rounds until all entries are durable.
     fn finish(&mut self, backwards: bool, durable: u64) {
         for _ in 0..5_000 {
             self.round(backwards, durable);
@@ -248,7 +248,7 @@ impl World {
 }
 
 #[test]
-fn a_burst_that_arrives_backwards_costs_no_second_copy() {
+fn reversed_burst_is_not_resent() {
     let mut world = World::new(400, 10 << 20);
     world.finish(true, 1000);
     assert!(world.leader.sent_entries <= 400 + 2 * ENTRIES_PER_MESSAGE);
@@ -282,10 +282,10 @@ fn a_message_larger_than_the_limit_still_passes_alone() {
     world.finish(false, 4);
 }
 
-/// The last entry held is not committed as far as we know, and the message is lost that says it is:
-/// the leader, which hears of the entry only once it is durable, must be told of the gap.
+/// The last received entry is not known to be committed, and the message that commits it is lost.
+/// That entry is never acknowledged, so the gap must be reported without waiting for it.
 #[test]
-fn a_gap_behind_an_uncommitted_entry_is_told() {
+fn gap_after_an_uncommitted_entry_is_reported() {
     let node = RaftNode::new(US, Cut::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
     let now = Instant::now();
@@ -318,7 +318,7 @@ const LIMIT_ENTRIES: u64 = 20;
 const COST_BYTES: usize = ENTRY_BYTES + ENTRY_OVERHEAD_BYTES;
 const LIMIT_BYTES: usize = (LIMIT_ENTRIES as usize + 1) * COST_BYTES;
 
-/// A leader whose voters are slow has filled our buffer with uncommitted entries.
+/// A leader with slow voters has filled the buffer with uncommitted entries.
 fn full_of_uncommitted_entries() -> World {
     let mut world = World::new(200, LIMIT_BYTES);
     world.leader.next = 1;
@@ -337,7 +337,7 @@ fn a_buffer_full_of_uncommitted_entries_still_learns_of_their_commit() {
 }
 
 #[test]
-fn a_commit_index_that_creeps_does_not_grow_a_full_buffer() {
+fn slowly_advancing_commit_index_does_not_grow_a_full_buffer() {
     let mut world = full_of_uncommitted_entries();
     for commit in 1..=30 {
         let mut leader = Leader::new(200);

@@ -1,8 +1,9 @@
-//! Converts the bytes of the two peer streams to raft messages and back. Pure.
+//! Encodes and decodes raft messages for the peer streams and POST bodies. This directory contains
+//! the single-message functions and the incremental decoder for streams. Pure.
 //!
-//! Invariants: a length field alone never allocates memory; a frame stays below the decoder's limit
-//! both on the wire and decoded; entry payloads are slices of the received bytes; an unknown field
-//! is [`CodecError::Unknown`], never silently dropped.
+//! Invariants: a length field alone never allocates memory; a frame stays within the decoder's
+//! limit both on the wire and decoded; entry payloads are slices of the received bytes; an unknown
+//! field is reported as [`CodecError::Unknown`], never silently dropped.
 //!
 //! # Source
 //! etcd 3.3 to 3.7 `rafthttp/msg_codec.go`, `rafthttp/msgappv2_codec.go`.
@@ -20,14 +21,14 @@ use crate::etcd::wire::WireFields;
 
 pub use stream::StreamDecoder;
 
-/// The shortest link heartbeat of the message stream that every release accepts: a raft heartbeat
-/// without sender or receiver.
+/// The shortest link heartbeat on the message stream that every etcd version accepts: a
+/// `MsgHeartbeat` without sender or recipient.
 pub const LINK_HEARTBEAT_MESSAGE: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 2, 0x08, 0x08];
 
-/// The only frame we ever write to a msgapp stream.
+/// The only frame ever written to a msgapp stream (rule H4).
 pub const LINK_HEARTBEAT_MSGAPP: &[u8] = &[0];
 
-/// The protocol's own limit on one message of the message stream, in bytes.
+/// etcd's own limit on one message of the message stream.
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;
 
 /// Memory overhead of a decoded entry, counted against the frame limit.
@@ -43,11 +44,11 @@ pub enum Frame {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Well-formed, but with an unknown field. Ignoring it could lose data, so this stops
-    /// replication instead of redialling.
+    /// Well-formed, but with an unknown field. Ignoring the field could lose data, so replication
+    /// halts instead of redialling.
     #[error("{0}: the primary runs a release this version was not made for")]
     Unknown(SchemaError),
-    /// A frame is longer than the limit, or would be in memory.
+    /// A frame exceeds the limit, on the wire or once decoded.
     #[error("a frame of {claimed_bytes} bytes exceeds the limit of {limit_bytes}")]
     TooLong {
         claimed_bytes: u64,

@@ -1,15 +1,17 @@
-//! Decodes the two kinds of peer stream. Pure.
+//! Incremental decoder for the two kinds of peer stream, used by the dial tasks. Pure.
 //!
 //! A frame of the message stream is a `u64` length and a `raftpb.Message`. The msgapp stream
 //! (msgappv2) has three kinds of frame:
 //!
 //! ```text
 //! 00                                                        link heartbeat
-//! 01  u64 n  n x { u64 length, raftpb.Entry }  u64 commit   the append that follows the last one
-//! 02  u64 length, raftpb.Message                            a whole message; resets term and index
+//! 01  u64 n  n x { u64 length, raftpb.Entry }  u64 commit   continues the previous append
+//! 02  u64 length, raftpb.Message                            a full message; resets term and index
 //! ```
 //!
-//! All numbers are big-endian. Frame 01 has neither term nor index: both ends remember them.
+//! All numbers are big-endian. Frame 01 has neither term nor index: both ends track them per
+//! connection. With `n = 0` it only updates the commit index. HTTP chunk boundaries are unrelated
+//! to frame boundaries.
 //!
 //! # Source
 //! etcd 3.3 to 3.7 `rafthttp/msgappv2_codec.go` msgAppV2Decoder, `rafthttp/stream.go`
@@ -27,7 +29,7 @@ use crate::etcd::pb::raftpb::{Entry, Message};
 use crate::etcd::schema;
 use crate::peer::kind::MessageKind;
 
-/// An entry of frame 01 costs at least its length prefix and its place in memory.
+/// The minimum cost of an entry in frame 01: its length prefix and its overhead in memory.
 const ENTRY_BYTES_MIN: u64 = ENTRY_COST_BYTES as u64 + 8;
 
 #[derive(Debug)]
@@ -36,7 +38,7 @@ pub struct StreamDecoder {
     limit_bytes: usize,
     is_msgapp: bool,
     next: Expect,
-    /// The append that the next frame 01 fills in. Its term is 0 before the first message.
+    /// The append that the next frame 01 fills in. Its term is 0 until the first full message.
     append: Message,
     append_bytes: u64,
 }
@@ -102,7 +104,7 @@ impl StreamDecoder {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// None until more bytes are pushed. The decoder cannot be used after an error.
+    /// Returns `None` until more bytes are pushed. The decoder must not be used after an error.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         while self.buffer.len() >= self.next.bytes() {
             self.next = match self.next {

@@ -7,7 +7,7 @@ const LEADER: MemberId = MemberId(0x2d27_3ed6_6ea4_6b0e);
 const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
 const LIMIT: usize = 1 << 20;
 
-/// Reads hexadecimal with blanks between the bytes.
+/// Parses hexadecimal, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
     digits
@@ -44,7 +44,7 @@ fn read_messages(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Frame>, CodecEr
     Ok(frames)
 }
 
-/// The two frames that carried three puts, from etcd 3.4.23.
+/// Two frames with puts, recorded from etcd 3.4.23.
 fn recorded_puts() -> Vec<u8> {
     hex("02 0000000000000057
          08 03 10 e3a5a2a0998aef9a05 18 8ed691f5e6dacf932d 20 02 28 02 30 06
@@ -57,7 +57,7 @@ fn recorded_puts() -> Vec<u8> {
          0000000000000008")
 }
 
-/// Term, term at the index, index, commit; then term, index and payload length of each entry.
+/// Term, log term, index and commit; then term, index and payload length of each entry.
 type Outline = (u64, u64, u64, u64, Vec<(u64, u64, usize)>);
 
 fn outline(frame: &Frame) -> Option<Outline> {
@@ -90,7 +90,7 @@ fn recorded_msgapp_frames_become_messages() {
 }
 
 #[test]
-fn a_new_leader_and_pure_commits() {
+fn new_leader_frame_and_commit_only_frames_are_decoded() {
     let bytes = hex(
         "00 02 0000000000000039 08 03 10 eda5bf8781c4dad348 18 87cba19a8ed8a9b66b 20 03 28 02
          30 d003 3a 07 08 00 10 03 18 d103 40 d003 4a0a12080a0228001000180050005800
@@ -108,7 +108,7 @@ fn a_new_leader_and_pure_commits() {
 }
 
 #[test]
-fn link_heartbeats_of_all_releases() {
+fn link_heartbeats_of_all_etcd_versions_are_decoded() {
     for bytes in [
         "000000000000001e 0808 1000 1800 2000 2800 3000 4000 4a0a12080a0228001000180050005800",
         "0000000000000014 0808 1000 1800 2000 2800 3000 4000 5000 5800 6800",
@@ -127,7 +127,7 @@ fn link_heartbeats_of_all_releases() {
 }
 
 #[test]
-fn heartbeats_of_all_releases() {
+fn heartbeats_of_all_etcd_versions_are_decoded() {
     let ids = "10 e3a5a2a0998aef9a05 18 8ed691f5e6dacf932d";
     let forms = [
         format!("0808 {ids} 2002 2800 3000 4006 4a0a12080a0228001000180050005800"),
@@ -142,7 +142,7 @@ fn heartbeats_of_all_releases() {
 }
 
 #[test]
-fn a_snapshot_message_as_3_7_writes_it() {
+fn snapshot_message_of_etcd_3_7_is_decoded() {
     let bytes = hex("08 07 10 e3a5a2a0998aef9a05 18 8ed691f5e6dacf932d 20 02
          4a 25 0a 02 7b7d 12 1f 0a 18 08 8ed691f5e6dacf932d 08 01 10 e3a5a2a0998aef9a05 28 00
                10 9503 18 02");
@@ -155,7 +155,7 @@ fn a_snapshot_message_as_3_7_writes_it() {
 }
 
 #[test]
-fn our_answers_are_as_recorded() {
+fn encoded_responses_match_recorded_bytes() {
     let mut message = Message {
         r#type: 4,
         to: LEADER.0,
@@ -174,7 +174,7 @@ fn our_answers_are_as_recorded() {
 }
 
 #[test]
-fn payloads_are_slices_of_what_was_received() {
+fn payloads_are_not_copied() {
     let message = Message {
         entries: vec![entry(7, b"payload of the entry")],
         ..Message::default()
@@ -186,8 +186,8 @@ fn payloads_are_slices_of_what_was_received() {
 }
 
 #[test]
-fn unknown_fields_are_named_and_corruption_is_told_apart() {
-    // Process-local fields are written as 0, and packed numbers are read.
+fn unknown_fields_are_distinguished_from_corruption() {
+    // The process-local field `vote` and packed numbers are accepted.
     for known in ["68 01", "4a 07 12 05 0a 03 0a 01 05"] {
         assert!(decode_message(hex(known).into(), LIMIT).is_ok(), "{known}");
     }
@@ -215,7 +215,7 @@ fn unknown_fields_are_named_and_corruption_is_told_apart() {
         let wanted = format!("unknown {wanted}: the primary");
         assert!(error.starts_with(&wanted), "{bytes}: {error}");
     }
-    // An unknown field does not hide that the rest is corrupt.
+    // Corrupt input is reported as such, even if it also has an unknown field.
     for bytes in [
         "70 01 08",
         "08",
@@ -257,7 +257,7 @@ fn an_unknown_field_stops_either_stream() {
 }
 
 #[test]
-fn absurd_claims_are_refused_and_allocate_nothing() {
+fn oversized_lengths_are_rejected_without_allocating() {
     for claim in ["0000000000100001", "4000000000000000", "ffffffffffffffff"] {
         let mut decoder = StreamDecoder::message(LIMIT);
         decoder.push(&hex(claim));
@@ -294,15 +294,15 @@ fn absurd_claims_are_refused_and_allocate_nothing() {
 }
 
 #[test]
-fn many_tiny_entries_count_for_what_they_take_in_memory() {
-    // 2 bytes each on the wire, but more than that once decoded.
+fn decoded_size_of_tiny_entries_counts_against_the_limit() {
+    // Each entry takes 2 bytes on the wire, but much more once decoded.
     let bytes: Vec<u8> = [0x3a, 0x00].repeat(LIMIT / 32);
     let got = decode_message(bytes.into(), LIMIT);
     assert!(matches!(got, Err(CodecError::TooLong { .. })), "{got:?}");
 }
 
 #[test]
-fn a_frame_of_entries_needs_a_message_before_it() {
+fn entries_frame_requires_a_preceding_full_message() {
     let got = read_msgapp(&hex("01 0000000000000000 0000000000000001"), 100);
     assert!(matches!(got, Err(CodecError::Corrupt { .. })), "{got:?}");
     assert_eq!(read_msgapp(&[3], 1), Err(CodecError::FrameKind { kind: 3 }));
@@ -317,7 +317,7 @@ fn entry(index: u64, data: &[u8]) -> Entry {
     }
 }
 
-/// The msgapp stream as a member writes it.
+/// Encodes the msgapp stream as a member does.
 ///
 /// # Source
 /// etcd 3.7.1 `rafthttp/msgappv2_codec.go` msgAppV2Encoder.
@@ -422,16 +422,16 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_safe(bytes: Vec<u8>, chunk_bytes in 1_usize..50) {
+    fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>, chunk_bytes in 1_usize..50) {
         let _ = read_msgapp(&bytes, chunk_bytes);
         let _ = read_messages(&bytes, chunk_bytes);
         let _ = decode_message(bytes.into(), LIMIT);
     }
 
-    /// A stream with some bytes changed: no panic, and never more memory than
-    /// was received, twice over.
+    /// A stream with corrupted bytes causes no panic, and the buffer stays within twice the input
+    /// size.
     #[test]
-    fn changed_streams_are_safe(
+    fn corrupted_streams_cause_no_panic_or_large_allocation(
         messages in proptest::collection::vec(any_message(), 1..6),
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..8),
     ) {
@@ -459,7 +459,7 @@ proptest! {
 
     /// A message that passes the field check decodes without loss.
     #[test]
-    fn nothing_is_lost_in_decoding(message in any_message()) {
+    fn decoding_is_lossless(message in any_message()) {
         let bytes = prost::Message::encode_to_vec(&message);
         let decoded = decode_message(bytes.clone().into(), LIMIT).unwrap();
         prop_assert_eq!(prost::Message::encode_to_vec(&decoded), bytes);

@@ -1,7 +1,8 @@
-//! The answers we give on the peer port. Pure.
+//! The HTTP responses that the peer port's routes can send. Pure.
 //!
-//! Some statuses make a member end its own process: 410 on a stream dial, 403 on a POST. The
-//! statuses here are a closed set without them, and no answer is made in any other way.
+//! Two statuses make a member believe that it was removed, and shut down: 410 on a stream dial
+//! (rule H1) and 403 on a POST (rule H2). `SafeStatus` is a closed set without them, and every
+//! response is built here. A proxy in front of the peer port must not send them either.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/stream.go` dial, `util.go` checkPostResponse.
@@ -18,7 +19,7 @@ use crate::peer::handshake::HeaderRefusal;
 #[error("cut the connection")]
 pub(crate) struct HangUp;
 
-/// Every status that we answer with.
+/// A status that cannot harm a member. For a POST, members treat anything but 204 as a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SafeStatus(StatusCode);
 
@@ -93,8 +94,8 @@ impl PeerAnswer {
         self
     }
 
-    /// Closes the connection: members would otherwise keep it for minutes, and lose a message
-    /// whenever we close it first.
+    /// Sets `Connection: close`. Members keep idle connections indefinitely, and lose a message if
+    /// the server closes one just as they reuse it.
     pub(super) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status.0;

@@ -1,4 +1,5 @@
-//! Reads request bodies with limits on size, time and the memory of all of them together. IO.
+//! Reads request bodies for the peer port's routes, with limits on the size and duration of each
+//! body and on the memory of all bodies together. IO.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use tokio::time::timeout;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
     TooLong,
-    /// All bodies together would exceed their limit.
+    /// The total for all bodies would exceed the memory limit.
     NoRoom,
     Broken,
     TimedOut,
 }
 
-/// Longest wait for the next piece; members wait as long.
+/// Timeout for each chunk of a body; the same as etcd's read timeout.
 pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const WHOLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,7 +65,7 @@ impl<'a> BodyBuffer<'a> {
         mut body: Incoming,
         limit_bytes: usize,
     ) -> Result<Bytes, BodyError> {
-        // Content-Length, where it is given.
+        // The size hint is `Content-Length`, if the request has one.
         if body.size_hint().lower() > limit_bytes as u64 {
             return Err(BodyError::TooLong);
         }

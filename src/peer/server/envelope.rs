@@ -1,8 +1,12 @@
-//! Reads the raft message that precedes the database in a snapshot request. IO.
+//! Reads the raft message that precedes the database in a snapshot request, for the snapshot
+//! handler. IO.
 //!
 //! ```text
-//! u64 length, big-endian | that many bytes of raftpb.Message | the database, up to the end
+//! u64 length, big-endian | that many bytes of raftpb.Message | the database, to the end
 //! ```
+//!
+//! The database has neither a length nor a checksum; truncation shows only as a missing final
+//! chunk.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go` createSnapBody.
@@ -21,13 +25,13 @@ use crate::peer::shared::Shared;
 use crate::peer::snapshot::Offer;
 use crate::peer::stats::Channel;
 
-/// The limit of etcd 3.6.14 and 3.7.1.
+/// The same limit as in etcd 3.6.14 and 3.7.1.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug)]
 pub(super) struct Envelope {
     pub(super) offer: Offer,
-    /// With snapshot and metadata, without the snapshot's data.
+    /// Contains the snapshot's metadata. Its data, the membership as v2 store JSON, is dropped.
     pub(super) message: Message,
     /// The first bytes of the database, which arrived with the envelope.
     pub(super) rest: BytesMut,
@@ -73,7 +77,7 @@ pub(super) async fn read(
     open(message, buffer.bytes, identity, from).ok_or(EnvelopeError::NoSnapshot)
 }
 
-/// None unless it is a snapshot from that member for us.
+/// Returns `None` unless the message is a valid `MsgSnap` from that member to the learner.
 fn open(mut message: Message, rest: BytesMut, us: Identity, from: MemberId) -> Option<Envelope> {
     let is_snapshot = message.r#type == MessageKind::Snap.number();
     let is_ours = message.to == us.us.0 && message.from == from.0;

@@ -1,17 +1,19 @@
-//! The routes of the peer port. IO.
+//! Routes the requests on the learner's peer port. IO.
 //!
-//! | path | answer |
+//! | path | response |
 //! | --- | --- |
 //! | `GET /raft/stream/{msgapp,message}/{id}` | an endless body ([`super::stream`]) |
 //! | `POST /raft` | 204 once the message is queued, dropped or, for a voter, acknowledged |
-//! | `POST /raft/snapshot` | 204 once it is installed, else cut ([`super::snapshot`]) |
+//! | `POST /raft/snapshot` | 204 once installed, otherwise aborted ([`super::snapshot`]) |
 //! | `GET /raft/probing` | `{"OK":true,"Now":..}` |
-//! | `GET /version` | the smallest version of the voters, from memory |
-//! | `GET /members` | an error that is no JSON |
-//! | all else | 404 |
+//! | `GET /version` | the lowest version among the voters, from a cache |
+//! | `GET /members` | an error that is not JSON |
+//! | anything else | 404 |
 //!
-//! `/members/hashkv` and `/downgrade/enabled` are 404 on purpose: a wrong guess there ends a
-//! leader's process, raises an alarm on the whole cluster, or keeps a member from starting.
+//! `/members/hashkv` and `/downgrade/enabled` return 404 on purpose. A hash response without a
+//! header crashes the leader (rule H7), and a wrong hash raises a cluster-wide CORRUPT alarm (rule
+//! H8). A wrong downgrade status keeps a new member from starting (rule H15). After a 404, etcd
+//! only logs a warning or asks the next member.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/etcdhttp/peer.go` newPeerHandler,
@@ -67,7 +69,7 @@ pub(in crate::peer) async fn answer(
     Ok(answer.into_response())
 }
 
-/// A member dials one of its two streams.
+/// Handles a member's dial of one of its two streams.
 fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> PeerAnswer {
     let Some((identity, version)) = shared.joined().filter(|_| *shared.is_active.borrow()) else {
         return PeerAnswer::not_joined();
@@ -79,8 +81,8 @@ fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> Peer
     }
 }
 
-/// The checks in the order in which members make them. The removed-member answer, 410, is left
-/// out (rule H1).
+/// Runs the checks in the same order as etcd, but never responds with 410 for a removed member
+/// (rule H1).
 fn accept_stream(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
@@ -109,7 +111,7 @@ fn accept_stream(
     Ok(ServedStream::new(Arc::clone(shared), &link, kind))
 }
 
-/// An unknown sender is refused before its body is read.
+/// Handles both POST routes. An unknown sender is rejected before its body is read.
 async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer, HangUp> {
     let (head, body) = request.into_parts();
     if head.method != Method::POST {
@@ -130,7 +132,7 @@ async fn post(shared: &Shared, request: Request<Incoming>) -> Result<PeerAnswer,
     Ok(answer.with(handshake::response_headers(identity, version)))
 }
 
-/// A member without a stream to us POSTs its messages.
+/// Handles `POST /raft`, which a member uses while the learner has not dialled its streams.
 async fn read_posted(
     shared: &Shared,
     body: Incoming,
@@ -182,7 +184,8 @@ fn probing() -> PeerAnswer {
     PeerAnswer::json(&json!({ "OK": true, "Now": now.to_string() }))
 }
 
-/// Answered from memory at once: up to 3.5 a leader waits for the answer without any limit.
+/// Responds immediately from a cache (rule H12). Up to etcd 3.5, the leader's version monitor waits
+/// without a timeout, and a hung request also blocks the leader's shutdown.
 fn version(shared: &Shared) -> PeerAnswer {
     let Some(versions) = *shared.versions.borrow() else {
         return PeerAnswer::not_found();
@@ -197,8 +200,9 @@ fn version(shared: &Shared) -> PeerAnswer {
     PeerAnswer::json(&json)
 }
 
-/// A new member believes the first list that it gets, and exits if it is not in it. Ours is always
-/// a moment old; after an error it asks the next member.
+/// Never serves a list (rule H14). A bootstrapping member uses the first list that parses, and
+/// exits if it is not in that list. The learner's list can be outdated, whereas an error makes the
+/// member try the next URL (`cluster_util.go` getClusterFromRemotePeers).
 fn members(shared: &Shared) -> PeerAnswer {
     let text = shared
         .joined()

@@ -1,28 +1,32 @@
-//! `POST /raft/snapshot`: a leader sends its whole database, as its log no longer reaches back to
-//! where we are. IO.
+//! Handles `POST /raft/snapshot`, by which a leader sends its whole database when it has compacted
+//! entries that the learner needs. Decides when such a request is held, completed or aborted. IO.
 //!
 //! ```text
-//! wait for its turn --> envelope --> body --spool--> Inbound::Snapshot --held--> installed: 204
-//!                         |           |                                  |
-//!                         +-----------+-- failed --> no answers for a while, then cut
-//!                                     +-- cancelled: another leader, another request --> cut
+//! wait out backoff --> envelope --> body --spool--> Inbound::Snapshot --held--> installed: 204
+//!                        |           |                                  |
+//!                        +-----------+-- failed --> withhold responses, then abort
+//!                                    +-- cancelled by a new leader or request --> abort
 //! ```
 //!
-//! - The body goes to disk as fast as it arrives, because the leader keeps a read transaction open
-//!   while it sends. The answer may take any time, but the leader keeps its log in memory until
-//!   then, so a request that is no longer useful is cut at once.
-//! - After a failure a leader sends all of it again with the next heartbeat that is answered. So it
-//!   gets no answers for a while (module `pause`), and its request is cut only when it may count us
-//!   as inactive; to an inactive member it sends no snapshot.
-//! - A leader whose request broke off during the installation does not know that we have it. When
-//!   it sends the next one, it is told so instead, as its log may reach back to there. It cannot be
-//!   told earlier: it may have been started again with old files (rule H19).
-//! - The only answers are 204 after the installation, and 400 to a malformed request.
-//! - Where the transport answers for a voter, its message is acknowledged, and the rest cut.
+//! - The body is written to disk as fast as it arrives, because the leader keeps a read transaction
+//!   open while it sends.
+//! - The leader waits for the response without a timeout, but does not compact its in-memory log
+//!   until 30 s after a 204. So a request that is no longer useful is aborted immediately.
+//! - After a failure, a leader resends the whole database at the next heartbeat response (rule
+//!   H13). So responses are withheld for a while (`Pauses`), and the request is aborted only once
+//!   the leader has had time to mark the learner inactive. An inactive member is sent no snapshot.
+//! - If the request broke off during the installation, the leader does not know that the snapshot
+//!   was installed. Its next snapshot request is aborted and the first snapshot is acknowledged
+//!   instead, since its log may still reach back that far. An earlier acknowledgement would be
+//!   unsafe: the leader may have restarted from an old data directory (rule H19).
+//! - The only responses are 204 after the installation, and 400 for a malformed request.
+//! - When the transport acknowledges on behalf of a voter, it acknowledges the snapshot message and
+//!   aborts the request without reading the database.
 //!
 //! # Source
-//! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go`; raft v3.7.0 `raft.go`
-//! maybeSendAppend (RecentActive), stepLeader (MsgSnapStatus).
+//! etcd 3.7.1 `server/etcdserver/api/rafthttp/snapshot_sender.go`, `server/etcdserver/server.go`
+//! sendMergedSnap, compactRaftLog; raft v3.7.0 `raft.go` maybeSendAppend (RecentActive), stepLeader
+//! (MsgSnapStatus).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,10 +48,10 @@ use crate::peer::snapshot::transfer::{OfferRefused, Transfer, pause};
 use crate::peer::snapshot::{Meter, Received};
 use crate::peer::stats::Channel;
 
-/// Minimum progress in each period of `snapshot_silence`.
+/// The minimum number of bytes that must arrive in each period of `snapshot_silence`.
 const PROGRESS_BYTES_MIN: u64 = 64 << 10;
 
-/// The usual upper bound on a piece of a body.
+/// The usual upper bound on the size of a body chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(super) async fn take(
@@ -77,7 +81,8 @@ pub(super) async fn take(
     };
     shared.note_received(link.id, MessageKind::Snap, &envelope.message);
     if shared.acknowledges() {
-        // The leader continues from the snapshot's index, however the request ends.
+        // After this acknowledgement the leader continues from the snapshot's index, whatever the
+        // outcome of the request.
         shared.acknowledge(identity.us, MessageKind::Snap, &envelope.message);
         return Err(HangUp);
     }
@@ -116,8 +121,8 @@ async fn hold_and_cut(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, 
     Err(HangUp)
 }
 
-/// While all members, or this one, get no answers, a request is held unread, and cut once the
-/// leader may count us as inactive.
+/// While the transport is muted or this member is in backoff, holds the request unread. Aborts it
+/// once the leader has had time to mark the learner inactive.
 async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp> {
     let hold = shared.config.hold_after_mute;
     let mut muted = shared.muted_since.subscribe();
@@ -147,7 +152,7 @@ async fn wait_for_turn(shared: &Shared, link: &MemberLink) -> Result<(), HangUp>
     }
 }
 
-/// Waits until we have been muted for long enough.
+/// Holds the request until the transport has been muted for `hold_after_mute`, then aborts it.
 async fn hold_until_muted(shared: &Shared, link: &MemberLink) -> Result<PeerAnswer, HangUp> {
     let mut muted = shared.muted_since.subscribe();
     loop {
@@ -176,7 +181,7 @@ enum TransferError {
     Spool(#[from] spool::SpoolError),
 }
 
-/// hyper drops the future of a request whose connection closes.
+/// Detects a disconnect: hyper drops a request's future when its connection closes.
 struct DisconnectOnDrop<'a>(&'a Transfer);
 
 impl Drop for DisconnectOnDrop<'_> {
@@ -247,7 +252,7 @@ async fn receive(
         }
         if block.len() >= BLOCK_BYTES {
             writer.write(block.freeze()).await?;
-            // Room for a last piece beyond the block.
+            // Leave room for the last chunk to overshoot the block size.
             block = BytesMut::with_capacity(BLOCK_BYTES + PIECE_BYTES);
         }
         let piece = match next_piece(&mut body, within).await {

@@ -1,4 +1,5 @@
-//! The response body of a stream that a member dialled. IO.
+//! The response body of a stream that a member dialled, which carries the learner's messages to
+//! that member. IO.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use crate::peer::link::{MemberLink, StreamKind};
 use crate::peer::shared::Shared;
 
-/// Messages for the member as they come, and a link heartbeat at once and then regularly.
+/// Yields queued messages, plus a link heartbeat immediately and then periodically.
 ///
-/// It ends when the member dials again or the transport stops. A msgapp stream carries only link
-/// heartbeats: a member crashes on a frame there that it cannot decode.
+/// Ends when the member redials or the transport stops. A msgapp stream carries only link
+/// heartbeats, because a member panics on a frame there that it cannot decode (rule H4;
+/// `rafthttp/msgappv2_codec.go` decode).
 pub(super) struct ServedStream {
     shared: Arc<Shared>,
     kind: StreamKind,
@@ -65,7 +67,7 @@ impl Body for ServedStream {
             Poll::Ready(Some(_) | None) => return Poll::Ready(None),
             Poll::Pending => {}
         }
-        // Flush the queue before ending; pending does not mean empty.
+        // Flush the queue before ending; `Pending` does not imply that it is empty.
         if this.queue.is_empty() && this.ended.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }

@@ -1,4 +1,5 @@
-//! Snapshots on their way from a leader's request to the learner.
+//! Snapshot transfers, from a leader's HTTP request to the learner. This directory contains the
+//! spool that stores the database, the state and progress of a transfer, and the learner's handle.
 
 mod progress;
 mod received;

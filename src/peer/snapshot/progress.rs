@@ -1,4 +1,5 @@
-//! The progress of a snapshot transfer. Pure; the time is an argument.
+//! The phases, cancellation reasons and rate of a snapshot transfer, as shown by status. Pure; the
+//! time is an argument.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +7,10 @@ use crate::etcd::ids::{MemberId, RaftIndex, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// The leader, and its term.
+    /// The leader that sends the snapshot; `term` is its current term.
     pub from: MemberId,
     pub term: Term,
-    /// The last entry that the snapshot covers, and its term.
+    /// The last entry that the snapshot covers; `snapshot_term` is the term of that entry.
     pub index: RaftIndex,
     pub snapshot_term: Term,
 }
@@ -17,9 +18,9 @@ pub struct Offer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferProgress {
     pub offer: Offer,
-    /// Bytes of the database received so far. Its size is not transmitted.
+    /// Bytes of the database received so far. The leader does not send the total size.
     pub bytes: u64,
-    /// Bytes of the database in the last second or so.
+    /// The receive rate over about the last second.
     pub bytes_per_second: u64,
     pub began: Instant,
     pub phase: TransferPhase,
@@ -28,7 +29,7 @@ pub struct TransferProgress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferPhase {
     Receiving,
-    /// Fully spooled, and not installed yet.
+    /// Fully spooled, and not yet installed.
     Held,
     Installed,
     Cancelled(Cancelled),
@@ -37,32 +38,32 @@ pub enum TransferPhase {
     },
 }
 
-/// Why a leader's request ended without an answer of ours.
+/// Why a leader's snapshot request ended without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cancelled {
-    /// A newer leader's log may hold the entries we lack.
+    /// The new leader's log may still contain the entries that the learner needs.
     #[error("term {0} has begun")]
     NewerTerm(Term),
-    /// A leader sends a second snapshot only after giving up on the first.
+    /// A leader sends a second snapshot only after abandoning the first.
     #[error("the leader sent another one")]
     Replaced,
-    /// The leader may still be alive.
+    /// The leader may still be running.
     #[error("the leader's connection was closed")]
     Disconnected,
-    /// Also used when this process stops.
+    /// Also used when this instance shuts down.
     #[error("the leader is no longer a member")]
     Gone,
-    /// Waiting would make the leader keep its log for nothing.
+    /// The standby accepts no writes, so the leader would retain its log in vain.
     #[error("the standby takes nothing")]
     StandbyStuck,
     #[error("it takes long, and the leader keeps its whole log in memory meanwhile")]
     TooLong,
-    /// The leader's writes would wait for us too.
+    /// The primary's writes would have to wait for the installation.
     #[error("the primary counts this member as a voter")]
     Voter,
 }
 
-/// Measures a rate over about a second.
+/// Measures a byte rate over windows of about a second.
 #[derive(Debug)]
 pub(crate) struct Meter {
     since: Instant,
@@ -81,7 +82,7 @@ impl Meter {
         }
     }
 
-    /// Returns the rate of the last full window, or of the first one so far.
+    /// Adds `bytes`, and returns the rate of the last full window, or of the first window so far.
     pub(crate) fn note(&mut self, now: Instant, bytes: u64) -> u64 {
         self.bytes = self.bytes.saturating_add(bytes);
         let elapsed = now.saturating_duration_since(self.since);
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rate_is_that_of_the_last_second() {
+    fn rate_covers_the_last_full_window() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let mut meter = Meter::new(start);

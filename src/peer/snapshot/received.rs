@@ -1,4 +1,4 @@
-//! A spooled snapshot whose leader is waiting for our answer.
+//! The learner's handle to a spooled snapshot whose leader is waiting for the HTTP response.
 
 use std::sync::Arc;
 
@@ -7,15 +7,16 @@ use super::spool::SpoolFile;
 use super::transfer::Transfer;
 use crate::etcd::pb::raftpb::Message;
 
-/// The leader waits without a time limit, and keeps its whole log meanwhile.
+/// The leader waits without a timeout, and does not compact its raft log meanwhile.
 ///
-/// [`Received::installed`] answers it. Dropping this fails the transfer: the leader gets no answers
-/// for a while, and then its request is cut.
+/// [`Received::installed`] sends the response. Dropping the handle fails the transfer: responses to
+/// the leader are withheld for a while, and then its request is aborted.
 #[derive(Debug)]
 pub struct Received {
-    /// To be stepped once the snapshot is installed. It has the metadata, but not the data.
+    /// The `MsgSnap` to step once the snapshot is installed. Contains the metadata, but not the
+    /// data.
     pub message: Box<Message>,
-    /// An unchecked bbolt file, without the trailing hash of a saved snapshot.
+    /// An unverified bbolt file, without the trailing hash that `etcdctl snapshot save` writes.
     pub database: Arc<SpoolFile>,
     transfer: Arc<Transfer>,
 }
@@ -34,7 +35,8 @@ impl Received {
         self.transfer.offer
     }
 
-    /// Why the leader no longer waits. The database is still a valid state of the primary.
+    /// Why the leader stopped waiting, if it did. The database is still a valid state of the
+    /// primary.
     #[must_use]
     pub fn cancelled(&self) -> Option<Cancelled> {
         self.transfer.cancelled()
@@ -45,12 +47,14 @@ impl Received {
         self.transfer.progress().began
     }
 
-    /// Cuts the leader's request. Unless it counts us as inactive by now, it sends another one.
+    /// Aborts the leader's request. The leader sends a new snapshot unless it has marked the
+    /// learner inactive.
     pub fn cancel(&self, why: Cancelled) {
         self.transfer.cancel(why);
     }
 
-    /// The whole snapshot is durable: answers the leader, if it still waits.
+    /// Reports that the whole snapshot is durable, and responds with 204 if the leader is still
+    /// waiting.
     pub fn installed(self) {
         self.transfer.installed();
     }

@@ -1,14 +1,14 @@
-//! The folder in which databases are collected while they arrive. IO.
+//! Writes incoming snapshot databases to the spool directory, for the snapshot route. IO.
 //!
 //! ```text
-//! blocks --> thread: write .. write --> fsync --> rename .part to .db --> fsync folder
+//! blocks --> thread: write .. write --> fsync --> rename .part to .db --> fsync directory
 //! ```
 //!
 //! A `.part` file is incomplete; a `.db` file is complete and synced. A file is removed when its
 //! [`SpoolFile`] is dropped, or at the next start if the process was killed.
 //!
-//! The leader keeps a read transaction open on its database as long as it sends, so nothing here
-//! waits for the disk before all of it has come.
+//! The leader keeps a bbolt read transaction open while it sends, which can make its database grow.
+//! So the file is not synced until the whole body has arrived.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -24,7 +24,7 @@ use super::progress::Offer;
 
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
-/// Blocks that wait for the disk; 8 MiB for each transfer, of which few are under way.
+/// Blocks queued for the writer thread: 8 MiB per transfer, and few transfers run at once.
 const BLOCKS_MAX: usize = 8;
 
 const PARTIAL: &str = "part";
@@ -63,11 +63,11 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolE
     }
 }
 
-/// Names a transfer in the spool.
+/// The file name of a transfer in the spool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpoolName {
     pub(crate) offer: Offer,
-    /// Counts the transfers of this process: a leader may send the same snapshot twice.
+    /// A sequence number within this process, because a leader can send the same snapshot twice.
     pub(crate) number: u64,
 }
 
@@ -78,7 +78,7 @@ impl SpoolName {
         folder.join(format!("{term}-{index}-{from}-{number}.{ending}"))
     }
 
-    /// True for a file that any process of ours has spooled.
+    /// Whether `path` has the name of a spool file, from any run of etcd-syncer.
     fn is_one(path: &Path) -> bool {
         let is_number =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_hexdigit());
@@ -89,7 +89,7 @@ impl SpoolName {
     }
 }
 
-/// The primary's data and password hashes are in there: only its owner may read it.
+/// Readable by the owner only: the spool contains the primary's data and password hashes.
 fn make_folder(folder: &Path) -> Result<(), SpoolError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(io_error("create", folder))
@@ -101,7 +101,7 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Removes the files that an earlier process left, and returns their number.
+/// Removes spool files left by an earlier run, and returns their number.
 pub(crate) fn clear(folder: &Path) -> Result<usize, SpoolError> {
     let mut count = 0;
     make_folder(folder)?;
@@ -115,7 +115,7 @@ pub(crate) fn clear(folder: &Path) -> Result<usize, SpoolError> {
     Ok(count)
 }
 
-/// A database in the spool. Dropping this removes the file.
+/// A database in the spool. Dropping this value removes the file.
 #[derive(Debug)]
 pub struct SpoolFile {
     path: PathBuf,
@@ -158,7 +158,7 @@ pub(crate) struct Spool {
     pub(crate) free_bytes_min: u64,
 }
 
-/// A file being written by a thread of its own.
+/// A spool file that is being written by a dedicated thread.
 #[derive(Debug)]
 pub(crate) struct SpoolWriter {
     blocks: mpsc::Sender<Block>,
@@ -168,7 +168,7 @@ pub(crate) struct SpoolWriter {
 #[derive(Debug)]
 enum Block {
     Data(Bytes),
-    /// Without this marker the file is incomplete.
+    /// Marks the file as complete. If the queue closes without it, the file is discarded.
     End,
 }
 
@@ -180,10 +180,10 @@ impl SpoolWriter {
         Self { blocks, done }
     }
 
-    /// Queues a block. An error belongs to an earlier block, or to creating the file.
+    /// Queues a block. An error comes from an earlier block, or from creating the file.
     ///
     /// # Cancel safety
-    /// The block may be lost, and the file with it.
+    /// Not cancel safe: the block may be lost, which invalidates the file.
     pub(crate) async fn write(&mut self, block: Bytes) -> Result<(), SpoolError> {
         if self.blocks.send(Block::Data(block)).await.is_ok() {
             return Ok(());
@@ -191,9 +191,9 @@ impl SpoolWriter {
         self.join().await.and(Err(SpoolError::Abandoned))
     }
 
-    /// Waits until all of it is on the disk, under its final name.
+    /// Waits until the whole file is synced under its final name.
     pub(crate) async fn finish(mut self) -> Result<SpoolFile, SpoolError> {
-        // If the thread has ended already, joining it tells why.
+        // If the thread has already exited, joining it returns the error.
         let _ = self.blocks.send(Block::End).await;
         self.join().await
     }
@@ -220,7 +220,7 @@ fn write(
     let whole = name.path(folder, WHOLE);
     fs::rename(&spooled.path, &whole).map_err(io_error("rename", &spooled.path))?;
     spooled.path = whole;
-    // The name is not on the disk before its folder is.
+    // The rename is durable only after the directory is synced.
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
     synced.map_err(io_error("sync", folder))?;
     Ok(spooled)
@@ -247,7 +247,7 @@ fn write_blocks(
     }
 }
 
-/// A full disk has the same remedy as one that is nearly full.
+/// Reports a full disk like a nearly full one, because the remedy is the same.
 fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolError {
     let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     if !full.contains(&error.kind()) {
@@ -261,7 +261,7 @@ fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolErr
     }
 }
 
-/// Called for each block, because the length of the database is not transmitted.
+/// Called for each block, because the leader does not send the size of the database.
 fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
     let folder = &spool.folder;
     let disk = rustix::fs::statvfs(folder)
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_has_its_name_once_it_is_whole_and_goes_with_its_value() {
+    async fn file_is_renamed_when_complete_and_removed_on_drop() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_finished_goes() {
+    async fn unfinished_file_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         let mut writer = SpoolWriter::begin(spool.clone(), NAME);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_without_room_is_named_before_anything_is_written() {
+    async fn low_disk_space_is_reported_before_writing() {
         let folder = tempfile::tempdir().unwrap();
         let spool = Spool {
             free_bytes_min: u64::MAX,
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_the_disk_refuses_is_a_full_disk_too() {
+    fn enospc_is_reported_as_a_full_disk() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         fs::create_dir(&spool.folder).unwrap();
@@ -386,13 +386,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_folder_is_named() {
+    async fn spool_path_that_is_not_a_directory_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         fs::write(&spool.folder, "a file").unwrap();
         let mut writer = SpoolWriter::begin(spool, NAME);
         let error = loop {
-            // The first ones are only queued.
+            // The first writes succeed because they are only queued.
             if let Err(error) = writer.write(Bytes::from_static(b"x")).await {
                 break error.to_string();
             }
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_ours_is_cleared() {
+    fn clear_removes_only_spool_files() {
         let folder = tempfile::tempdir().unwrap();
         let spool = spool(folder.path());
         assert_eq!(clear(&spool.folder).unwrap(), 0);

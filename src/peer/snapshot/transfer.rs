@@ -1,7 +1,9 @@
-//! Owns the state of each snapshot transfer. The leader's request, the learner and the status page
-//! all read and change it through one [`Transfer`].
+//! The state of each snapshot transfer, including its cancellation and failure. The request
+//! handler, the learner and status all access it through one [`Transfer`].
 //!
-//! Only the latest transfer can be open: a new one, or a newer term, cancels it.
+//! Only the latest transfer can be open: a new transfer or a newer term cancels it. etcd does not
+//! cancel the request of a leader that steps down, so concurrent requests from two members are
+//! normal.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
@@ -25,7 +27,7 @@ pub(crate) enum OfferRefused {
     SecondLeader { other: MemberId },
 }
 
-/// The highest term of any leader, and the latest transfer.
+/// The highest term received from a leader, and the latest transfer.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct Transfers(Mutex<(Term, Option<Arc<Transfer>>)>);
 
@@ -101,13 +103,14 @@ pub(crate) struct Transfer {
 #[derive(Debug)]
 struct TransferState {
     progress: TransferProgress,
-    /// Separate from the phase: a spooled database is installed even if its request is cancelled.
+    /// Separate from the phase: a fully spooled database is installed even if its request is
+    /// cancelled.
     cancelled: Option<Cancelled>,
     is_latest: bool,
 }
 
 impl TransferState {
-    /// True while the outcome of the leader's request is undecided.
+    /// Whether the outcome of the leader's request is still undecided.
     fn is_open(&self) -> bool {
         self.cancelled.is_none()
             && matches!(
@@ -147,7 +150,7 @@ impl Transfer {
         }
     }
 
-    /// Does nothing unless the transfer is open.
+    /// No-op unless the transfer is open.
     pub(crate) fn cancel(&self, why: Cancelled) {
         self.state.send_modify(|state| {
             if state.is_open() {
@@ -160,7 +163,8 @@ impl Transfer {
         });
     }
 
-    /// The leader's request is gone. If the database is incomplete, that is a failure.
+    /// Call when the leader's connection has closed. Counts as a failure if the database is
+    /// incomplete.
     pub(crate) fn disconnect(&self) {
         self.cancel(Cancelled::Disconnected);
         if self.progress().phase == TransferPhase::Cancelled(Cancelled::Disconnected) {
@@ -169,7 +173,7 @@ impl Transfer {
     }
 
     pub(crate) fn advance(&self, bytes: u64, bytes_per_second: u64) {
-        // No need to wake `closed` for each piece.
+        // Returns false so that `closed` is not woken for every chunk.
         self.state.send_if_modified(|state| {
             state.progress.bytes = bytes;
             state.progress.bytes_per_second = bytes_per_second;
@@ -177,7 +181,7 @@ impl Transfer {
         });
     }
 
-    /// The database is complete and on disk.
+    /// Records that the database is complete and on disk.
     pub(crate) fn hold(&self, bytes: u64) {
         let Offer { from, index, .. } = self.offer;
         let seconds = self.progress().began.elapsed().as_secs_f64();
@@ -192,8 +196,8 @@ impl Transfer {
         self.enter(TransferPhase::Installed);
     }
 
-    /// Pauses our answers to the leader so that it does not start over at once, unless we have
-    /// cancelled or replaced the transfer.
+    /// Marks the transfer as failed, and starts a backoff so that the leader does not resend
+    /// immediately (rule H13). No-op if this instance cancelled or replaced the transfer.
     pub(crate) fn fail(&self, why: &dyn Display) {
         let Offer { from, index, .. } = self.offer;
         let cancelled = self.cancelled();
@@ -214,7 +218,7 @@ impl Transfer {
     }
 }
 
-/// Leaves a member without answers for a while; returns until when.
+/// Starts withholding responses from a member, and returns when the backoff ends.
 pub(crate) fn pause(config: &TransportConfig, link: &MemberLink) -> Instant {
     let (min, max) = (config.snapshot_retry_min, config.snapshot_retry_max);
     link.pauses().begin(Instant::now(), min, max).until

@@ -1,4 +1,4 @@
-//! Requests to our server, written byte by byte.
+//! A raw HTTP client for the peer port, which gives tests control over every byte of a request.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longest wait for anything that must come.
+/// The timeout for anything that is expected to happen.
 pub(crate) const SOON: Duration = Duration::from_secs(5);
 
-/// A whole answer.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -24,7 +24,7 @@ impl Answer {
     }
 }
 
-/// A header of this name in the head of a request or an answer.
+/// Finds a header in the head of a request or response.
 pub(crate) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     head.lines().skip(1).find_map(|line| {
         let (found, value) = line.split_once(':')?;
@@ -32,7 +32,7 @@ pub(crate) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// The bytes of a request.
+/// Serializes a request.
 pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: us\r\n");
     for (name, value) in headers {
@@ -45,7 +45,7 @@ pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: 
     [head.as_bytes(), body].concat()
 }
 
-/// Sends bytes and reads all that comes back until the connection ends.
+/// Sends bytes, and reads until the connection closes.
 pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut tcp = TcpStream::connect(address).await.unwrap();
     let _ = tcp.write_all(bytes).await;
@@ -55,7 +55,7 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     answer
 }
 
-/// Sends a request and reads the answer; None if the connection ends without one.
+/// Sends a request and reads the response; `None` if the connection closes without one.
 pub(crate) async fn call(
     address: SocketAddr,
     method: &str,
@@ -66,7 +66,7 @@ pub(crate) async fn call(
     parse(&exchange(address, &request(method, path, headers, body)).await)
 }
 
-/// The same for a GET that is answered.
+/// Sends a GET, which must get a response.
 pub(crate) async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Answer {
     call(address, "GET", path, headers, b"").await.expect(path)
 }
@@ -82,7 +82,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<Answer> {
     })
 }
 
-/// A stream that we, as a member, have dialled.
+/// A stream that the test dialled as a member.
 pub(crate) struct Dialled {
     pub(crate) head: String,
     tcp: TcpStream,
@@ -91,7 +91,7 @@ pub(crate) struct Dialled {
 }
 
 impl Dialled {
-    /// Dials and reads the head of the answer, which must be 200.
+    /// Dials and reads the response head, which must have status 200.
     pub(crate) async fn open(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
         let mut tcp = TcpStream::connect(address).await.unwrap();
         let bytes = request("GET", path, headers, b"");
@@ -117,7 +117,7 @@ impl Dialled {
         }
     }
 
-    /// Reads what comes next, without the chunk lengths; None at the end of the stream.
+    /// Reads the payload of the next HTTP chunk; `None` at the end of the stream.
     pub(crate) async fn read(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(chunk) = self.take_chunk() {
@@ -130,7 +130,7 @@ impl Dialled {
         }
     }
 
-    /// Reads exactly so many bytes.
+    /// Reads exactly `length` bytes.
     pub(crate) async fn take(&mut self, length: usize) -> Vec<u8> {
         while self.payload.len() < length {
             let chunk = timeout(SOON, self.read()).await.expect("in time");
@@ -139,7 +139,7 @@ impl Dialled {
         self.payload.drain(..length).collect()
     }
 
-    /// The next message of a message stream that is no link heartbeat, encoded.
+    /// Reads the next encoded message from a message stream, skipping link heartbeats.
     pub(crate) async fn take_message(&mut self) -> Vec<u8> {
         loop {
             let length = self.take(8).await;
@@ -165,11 +165,11 @@ impl Dialled {
     }
 }
 
-/// A POST whose body is written piece by piece.
+/// A POST whose body is written chunk by chunk.
 pub(crate) struct Upload(TcpStream);
 
 impl Upload {
-    /// Writes the head: a body in chunks follows.
+    /// Writes the request head, announcing a chunked body.
     pub(crate) async fn begin(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
         let mut tcp = TcpStream::connect(address).await.unwrap();
         let mut head = format!("POST {path} HTTP/1.1\r\nHost: us\r\n");
@@ -181,19 +181,19 @@ impl Upload {
         Self(tcp)
     }
 
-    /// Writes one chunk; false if the connection has ended.
+    /// Writes one chunk; false if the connection has closed.
     pub(crate) async fn chunk(&mut self, bytes: &[u8]) -> bool {
         let length = format!("{:x}\r\n", bytes.len());
         let chunk = [length.as_bytes(), bytes, b"\r\n"].concat();
         self.0.write_all(&chunk).await.is_ok()
     }
 
-    /// Writes the last chunk, without which the body is not whole.
+    /// Writes the final chunk, which completes the body.
     pub(crate) async fn end(&mut self) {
         self.0.write_all(b"0\r\n\r\n").await.unwrap();
     }
 
-    /// Waits for the end of the connection, and returns the answer if there was one.
+    /// Waits for the connection to close, and returns the response if there was one.
     pub(crate) async fn answer(mut self) -> Option<Answer> {
         let mut bytes = Vec::new();
         let read = async { while let Ok(1..) = self.0.read_buf(&mut bytes).await {} };
@@ -201,7 +201,7 @@ impl Upload {
         parse(&bytes)
     }
 
-    /// True if neither an answer nor the end of the connection comes within this time.
+    /// Whether the connection stays open without a response for this long.
     pub(crate) async fn is_held(&mut self, within: Duration) -> bool {
         let mut byte = [0];
         timeout(within, self.0.peek(&mut byte)).await.is_err()

@@ -1,4 +1,5 @@
-//! How we dial, what we make of the answers (section 2.5), and how messages find their way.
+//! Tests of the transport as a client: dialling streams, handling the responses, polling members,
+//! and choosing between a stream and POST.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,7 @@ fn dials(member: &FakeMember) -> usize {
 }
 
 #[tokio::test]
-async fn we_dial_both_streams_as_members_do() {
+async fn both_streams_are_dialled_with_etcds_headers() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     for kind in ["msgapp", "message"] {
@@ -60,14 +61,14 @@ async fn we_dial_both_streams_as_members_do() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_know_us_yet_is_dialled_again() {
+async fn dial_is_retried_until_the_member_knows_the_learner() {
     let member = FakeMember::start(7).await;
     let not_yet = refusal(404, Some(CLUSTER), "error sender not found");
     member.answer("/raft/stream/", not_yet);
     let begun = Instant::now();
     let learner = Learner::joined(&[&member]).await;
     eventually(|| dials(&member) == 4).await;
-    // At 0, 100, 300 and 700 ms, or a little later.
+    // Dials happen at 0, 100, 300 and 700 ms, plus jitter.
     assert!(
         begun.elapsed() >= Duration::from_millis(700),
         "{:?}",
@@ -79,7 +80,7 @@ async fn a_member_that_does_not_know_us_yet_is_dialled_again() {
 }
 
 #[tokio::test]
-async fn answers_that_are_no_streams_are_retried_and_reported_if_they_matter() {
+async fn refused_dials_are_retried_and_removal_or_mismatch_is_reported() {
     let strange = Some(ClusterId(0xbad));
     let mismatch = |theirs| {
         Some(Inbound::ClusterMismatch {
@@ -112,7 +113,7 @@ async fn answers_that_are_no_streams_are_retried_and_reported_if_they_matter() {
         member.answer("/raft/stream/", reply.clone());
         let mut learner = Learner::joined(&[&member]).await;
         if let Some(wanted) = wanted {
-            // Once from each stream.
+            // Reported once per stream.
             assert_eq!(learner.recv().await, wanted);
             assert_eq!(learner.recv().await, wanted);
         }
@@ -125,7 +126,7 @@ async fn answers_that_are_no_streams_are_retried_and_reported_if_they_matter() {
 }
 
 #[tokio::test]
-async fn the_other_url_is_tried() {
+async fn next_peer_url_is_tried_after_a_failure() {
     let member = FakeMember::start(7).await;
     let wrong = FakeMember::start(8).await;
     wrong.answer(
@@ -146,7 +147,7 @@ async fn the_other_url_is_tried() {
 }
 
 #[tokio::test]
-async fn a_silent_stream_is_dialled_anew_and_a_closed_one_too() {
+async fn idle_and_closed_streams_are_redialled() {
     let member = FakeMember::start(7).await;
     let config = TransportConfig {
         silence: Duration::from_millis(1500),
@@ -163,7 +164,7 @@ async fn a_silent_stream_is_dialled_anew_and_a_closed_one_too() {
 }
 
 #[tokio::test]
-async fn a_corrupt_stream_is_dialled_anew_and_an_unknown_field_ends_it() {
+async fn corrupt_stream_is_redialled_but_an_unknown_field_stops_it() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     for (kind, bytes) in [("msgapp", &[3][..]), ("message", &[0xff; 8])] {
@@ -188,7 +189,7 @@ async fn a_corrupt_stream_is_dialled_anew_and_an_unknown_field_ends_it() {
 }
 
 #[tokio::test]
-async fn entries_arrive_by_the_msgapp_stream_in_their_short_form() {
+async fn compact_msgapp_frames_are_delivered() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     let mut first = append(member.id, 2, 10);
@@ -201,7 +202,7 @@ async fn entries_arrive_by_the_msgapp_stream_in_their_short_form() {
     bytes.extend((second.len() as u64).to_be_bytes());
     bytes.extend(&second);
     bytes.extend(12_u64.to_be_bytes());
-    // Cut anywhere.
+    // Chunk boundaries are unrelated to frames.
     for chunk in bytes.chunks(7) {
         member.write("msgapp", chunk).await;
     }
@@ -218,7 +219,7 @@ async fn entries_arrive_by_the_msgapp_stream_in_their_short_form() {
 }
 
 #[tokio::test]
-async fn answers_go_by_post_until_the_member_dials_and_again_after() {
+async fn responses_are_posted_while_the_member_has_no_stream() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 10).await;
@@ -271,7 +272,7 @@ async fn the_post_queue_is_bounded() {
 }
 
 #[tokio::test]
-async fn members_come_go_and_move() {
+async fn added_removed_and_moved_members_are_followed() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let config = TransportConfig {
         poll_interval: Duration::from_secs(3600),
@@ -284,7 +285,7 @@ async fn members_come_go_and_move() {
     b.await_streams("message", 1).await;
     let mut stream = learner.dialled_by(&b, "message").await;
     learner.transport.set_members(learner.roster(&[&a]));
-    // All four streams end.
+    // All four streams of the removed member close.
     tokio::time::timeout(SOON, async { while stream.read().await.is_some() {} })
         .await
         .expect("it ends");
@@ -292,16 +293,16 @@ async fn members_come_go_and_move() {
     let unknown = outgoing(b.id, MessageKind::HeartbeatResp, 2, 0);
     let refused = Err(Refused::UnknownMember { to: b.id });
     assert_eq!(learner.transport.send(b.id, &unknown), refused);
-    // The same member at another URL is found there once its streams end.
+    // A member with a new URL is dialled there once its streams close.
     let moved = FakeMember::start(7).await;
     learner.transport.set_members(learner.roster(&[&moved]));
     a.hang_up("message");
     moved.await_streams("message", 1).await;
 }
 
-/// Nobody takes what comes once the learner has stopped, and members must not notice.
+/// After the learner has stopped, streams must still be read so that members are unaffected.
 #[tokio::test]
-async fn streams_are_read_on_when_the_learner_has_stopped() {
+async fn streams_are_still_read_after_the_learner_stops() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     drop(learner.take_inbox());
@@ -314,9 +315,9 @@ async fn streams_are_read_on_when_the_learner_has_stopped() {
     assert_eq!(member.streams_begun("message"), 1);
 }
 
-/// Up to 3.5 a member that was restarted goes through its old lists again.
+/// Up to etcd 3.5, a restarted member replays its old member lists.
 #[tokio::test]
-async fn a_list_without_us_is_not_our_end() {
+async fn briefly_missing_from_the_member_list_is_not_a_removal() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     let polls = || member.seen("/members").len();
@@ -346,7 +347,7 @@ async fn another_cluster_at_a_members_url_is_reported_by_the_poll() {
 }
 
 #[tokio::test]
-async fn we_find_ourselves_among_the_members() {
+async fn find_self_returns_the_learner_or_a_specific_error() {
     let member = FakeMember::start(7).await;
     let silent = FakeMember::start(8).await;
     silent.answer("/members", Reply::Hang);
@@ -396,7 +397,7 @@ async fn we_find_ourselves_among_the_members() {
 }
 
 #[tokio::test]
-async fn what_was_accepted_goes_out_before_the_end() {
+async fn queued_messages_are_flushed_at_shutdown() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 1000).await;
@@ -415,6 +416,6 @@ async fn what_was_accepted_goes_out_before_the_end() {
         learner.stop(),
     );
     assert_eq!(last, ack(1000).encode_to_vec());
-    // Ended as HTTP ends, not torn off.
+    // The stream ends with a final chunk, not with a reset.
     assert_eq!(stream.read().await, None);
 }

@@ -1,4 +1,4 @@
-//! A learner's transport as tests use it, and messages for it.
+//! Starts a peer transport for tests, and builds raft messages for it.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(crate) struct Learner {
     pub(crate) transport: Transport,
     pub(crate) inbox: mpsc::Receiver<Inbound>,
     pub(crate) address: SocketAddr,
-    /// Its spool, and the folder in which that is.
+    /// The spool directory, by default inside `_folder`.
     pub(crate) spool: PathBuf,
     _folder: tempfile::TempDir,
     ended: CancellationToken,
@@ -53,7 +53,7 @@ impl Drop for Learner {
     }
 }
 
-/// Short times, so that tests are short.
+/// A configuration with short timeouts, to keep tests fast.
 pub(crate) fn config() -> TransportConfig {
     TransportConfig {
         link_heartbeat: Duration::from_millis(100),
@@ -67,7 +67,7 @@ pub(crate) fn config() -> TransportConfig {
     }
 }
 
-/// Connections at a time, half of them from one address.
+/// The limit on concurrent connections. One address may use half of them.
 pub(crate) const CONNECTIONS_MAX: usize = 80;
 
 pub(crate) fn port(listener: TcpListener) -> Arc<Port> {
@@ -76,7 +76,7 @@ pub(crate) fn port(listener: TcpListener) -> Arc<Port> {
 }
 
 impl Learner {
-    /// A transport that serves but knows nobody. Its spool is its own, unless there is one.
+    /// Starts a transport that has not joined. Uses a temporary spool unless `config` has one.
     pub(crate) async fn start(mut config: TransportConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let own = || folder.path().join("spool");
@@ -102,7 +102,7 @@ impl Learner {
         }
     }
 
-    /// The same, joined to these members.
+    /// Starts a transport and joins these members.
     pub(crate) async fn joined(members: &[&FakeMember]) -> Self {
         Self::joined_with(config(), members).await
     }
@@ -121,7 +121,7 @@ impl Learner {
         self.transport.join(IDENTITY, listed, Some(VERSIONS));
     }
 
-    /// These members and us.
+    /// These members and the learner.
     pub(crate) fn roster(&self, members: &[&FakeMember]) -> Vec<Member> {
         let us = Member {
             id: US,
@@ -137,7 +137,7 @@ impl Learner {
         format!("http://{}", self.address)
     }
 
-    /// What comes for the learner next.
+    /// Receives the next event for the learner.
     pub(crate) async fn recv(&mut self) -> Inbound {
         let received = timeout(SOON, self.inbox.recv()).await;
         received
@@ -145,12 +145,12 @@ impl Learner {
             .expect("the transport runs")
     }
 
-    /// The inbox, for a raft learner to be made with; the test receives nothing any more.
+    /// Takes the inbox for a real learner task. The test receives no more events itself.
     pub(crate) fn take_inbox(&mut self) -> mpsc::Receiver<Inbound> {
         std::mem::replace(&mut self.inbox, Transport::new(config()).1)
     }
 
-    /// The snapshot that comes next.
+    /// Receives the next event, which must be a snapshot.
     pub(crate) async fn recv_snapshot(&mut self) -> Received {
         match self.recv().await {
             Inbound::Snapshot(received) => received,
@@ -158,7 +158,7 @@ impl Learner {
         }
     }
 
-    /// Names of the files in the spool.
+    /// The names of the files in the spool, sorted.
     pub(crate) fn spooled(&self) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(&self.spool) else {
             return Vec::new();
@@ -171,12 +171,12 @@ impl Learner {
         names
     }
 
-    /// Waits until the spool holds only these files.
+    /// Waits until the spool contains exactly these files.
     pub(crate) async fn await_spooled(&self, names: &[&str]) {
         eventually(|| self.spooled() == names).await;
     }
 
-    /// True if nothing is said to this member right now, because of its snapshot.
+    /// Whether responses to this member are being withheld after a failed snapshot.
     pub(crate) fn is_paused(&self, member: &FakeMember) -> bool {
         let answer = outgoing(member.id, MessageKind::HeartbeatResp, 1, 0);
         match self.transport.send(member.id, &answer) {
@@ -185,13 +185,13 @@ impl Learner {
         }
     }
 
-    /// A member begins to POST a snapshot.
+    /// Starts a snapshot POST from this member.
     pub(crate) async fn upload_by(&self, member: &FakeMember) -> Upload {
         let headers = raft_headers(member.id);
         Upload::begin(self.address, "/raft/snapshot", &borrowed(&headers)).await
     }
 
-    /// The next message.
+    /// Receives the next event, which must be a message.
     pub(crate) async fn recv_message(&mut self) -> Message {
         match self.recv().await {
             Inbound::Message(message) => message,
@@ -199,14 +199,14 @@ impl Learner {
         }
     }
 
-    /// A member dials our stream of this kind.
+    /// Dials the transport's stream of this kind as this member.
     pub(crate) async fn dialled_by(&self, member: &FakeMember, kind: &str) -> Dialled {
         let headers = raft_headers(member.id);
         let path = format!("/raft/stream/{kind}/{}", member.id);
         Dialled::open(self.address, &path, &borrowed(&headers)).await
     }
 
-    /// A member POSTs to us.
+    /// POSTs to the transport as this member.
     pub(crate) async fn posted_by(
         &self,
         member: &FakeMember,
@@ -217,7 +217,7 @@ impl Learner {
         call(self.address, "POST", path, &borrowed(&headers), body).await
     }
 
-    /// Lets the learner hear a leader: term, and entries up to an index.
+    /// Delivers an append from a leader with this term and last index, and marks the index durable.
     pub(crate) async fn hear(&mut self, leader: &FakeMember, term: u64, index: u64) {
         let message = append(leader.id, term, index);
         let bytes = prost::Message::encode_to_vec(&message);
@@ -227,7 +227,7 @@ impl Learner {
         self.transport.set_durable(RaftIndex(index));
     }
 
-    /// Ends the transport, which must not take long.
+    /// Stops the transport, and asserts that it stops promptly.
     pub(crate) async fn stop(mut self) {
         self.ended.cancel();
         let run = std::mem::replace(&mut self.run, tokio::spawn(async {}));
@@ -238,7 +238,7 @@ impl Learner {
     }
 }
 
-/// The headers with which a member comes to us.
+/// The headers of a member's request.
 pub(crate) fn raft_headers(from: MemberId) -> Vec<(&'static str, String)> {
     vec![
         ("X-Server-From", from.to_string()),
@@ -254,7 +254,7 @@ pub(crate) fn borrowed<'a>(headers: &'a [(&'static str, String)]) -> Vec<(&'a st
     headers.iter().map(|(n, v)| (*n, v.as_str())).collect()
 }
 
-/// A MsgApp for us without entries.
+/// An empty `MsgApp` for the learner.
 pub(crate) fn append(from: MemberId, term: u64, index: u64) -> Message {
     Message {
         r#type: MessageKind::App.number(),
@@ -268,7 +268,7 @@ pub(crate) fn append(from: MemberId, term: u64, index: u64) -> Message {
     }
 }
 
-/// What a leader says of a snapshot at this index, before the database.
+/// The `MsgSnap` that precedes the database of a snapshot at this index.
 pub(crate) fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message {
     Message {
         r#type: MessageKind::Snap.number(),
@@ -296,7 +296,6 @@ pub(crate) fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message
     }
 }
 
-/// The entry that follows an index.
 pub(crate) fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
     Entry {
         term,
@@ -306,7 +305,7 @@ pub(crate) fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
     }
 }
 
-/// A heartbeat for us.
+/// A heartbeat for the learner.
 pub(crate) fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
     Message {
         r#type: MessageKind::Heartbeat.number(),
@@ -318,7 +317,7 @@ pub(crate) fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
     }
 }
 
-/// A message of ours.
+/// A message from the learner.
 pub(crate) fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -> Message {
     Message {
         r#type: kind.number(),
@@ -330,7 +329,7 @@ pub(crate) fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -
     }
 }
 
-/// Waits until something holds that must hold soon.
+/// Polls until the condition holds, and panics after `SOON`.
 pub(crate) async fn eventually(mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {

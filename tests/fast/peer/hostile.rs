@@ -1,4 +1,5 @@
-//! Peers that send anything: no panic, bounded memory, bounded time, and others do not notice.
+//! Tests with malformed input from peers: the transport must not panic, must bound memory and time,
+//! and must keep serving other members.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -18,10 +19,10 @@ use crate::fast::peer::harness::{
 };
 use crate::fast::peer::member::{FakeMember, Reply};
 
-/// How much memory the process may gain meanwhile, in bytes; other tests run in it, too.
+/// The allowed growth of resident memory, in bytes. Generous, because other tests share the
+/// process.
 const GROWTH_MAX: usize = 256 << 20;
 
-/// Memory that this process holds, in bytes.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status
@@ -32,7 +33,7 @@ fn resident_bytes() -> usize {
     kib << 10
 }
 
-/// Changes a few bytes, cuts it off, or repeats a part.
+/// Corrupts a few bytes, truncates the input, or repeats a part of it.
 fn mutate(random: &mut fastrand::Rng, bytes: &mut Vec<u8>) {
     for _ in 0..random.usize(1..6) {
         let at = random.usize(0..bytes.len());
@@ -48,7 +49,7 @@ fn mutate(random: &mut fastrand::Rng, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Sends bytes and reads for a moment; returns the status, if there was any.
+/// Sends bytes and reads briefly. Returns the status, if there was a response.
 async fn poke(address: SocketAddr, bytes: &[u8]) -> Option<u16> {
     let mut tcp = TcpStream::connect(address).await.ok()?;
     tcp.write_all(bytes).await.ok()?;
@@ -85,7 +86,7 @@ fn valid_requests() -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_and_changed_requests_do_no_harm() {
+async fn random_and_corrupted_requests_do_no_harm() {
     let member = FakeMember::start(9).await;
     let hostile = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member, &hostile]).await;
@@ -112,9 +113,9 @@ async fn random_and_changed_requests_do_no_harm() {
                 "{status:?} to {request}"
             );
         }
-        // Messages that got through are drained, as a learner would.
+        // Drain the messages that got through, as the learner would.
         while learner.inbox.try_recv().is_ok() {}
-        // The stream of another member goes on.
+        // The other member's stream must stay up.
         assert!(timeout(SOON, stream.read()).await.unwrap().is_some());
     }
     let grown = resident_bytes().saturating_sub(before);
@@ -124,7 +125,7 @@ async fn random_and_changed_requests_do_no_harm() {
 }
 
 #[tokio::test]
-async fn absurd_bodies_are_cut_off() {
+async fn oversized_requests_are_rejected() {
     let member = FakeMember::start(7).await;
     let config = TransportConfig {
         frame_bytes_max: 1 << 20,
@@ -132,7 +133,7 @@ async fn absurd_bodies_are_cut_off() {
     };
     let learner = Learner::joined_with(config, &[&member]).await;
     let before = resident_bytes();
-    // As large as the header says, or as the body turns out.
+    // Too large by `Content-Length`, then by actual size.
     let headers = raft_headers(member.id);
     let mut claimed = borrowed(&headers);
     claimed.push(("Content-Length", "18446744073709551615"));
@@ -151,7 +152,7 @@ async fn absurd_bodies_are_cut_off() {
         .posted_by(&member, "/raft/snapshot", &envelope)
         .await;
     assert!(answer.is_none_or(|answer| answer.status == 400));
-    // A head without an end.
+    // A request head that never ends.
     let endless = [
         b"GET /version HTTP/1.1\r\nX: ".as_slice(),
         &vec![b'x'; 1 << 20],
@@ -166,7 +167,7 @@ async fn absurd_bodies_are_cut_off() {
 }
 
 #[tokio::test]
-async fn idle_connections_neither_stay_nor_keep_others_out() {
+async fn idle_connections_are_limited_and_closed() {
     let learner = Learner::start(config()).await;
     let mut idle = Vec::new();
     for n in 0..CONNECTIONS_MAX {
@@ -176,7 +177,7 @@ async fn idle_connections_neither_stay_nor_keep_others_out() {
         }
         idle.push(tcp);
     }
-    // No more than half for one address.
+    // One address gets at most half of the connections.
     let half = CONNECTIONS_MAX / 2;
     eventually(|| learner.port.open() == half).await;
     eventually(|| learner.port.refused() == half as u64).await;
@@ -196,7 +197,7 @@ async fn idle_connections_neither_stay_nor_keep_others_out() {
 }
 
 #[tokio::test]
-async fn a_member_that_reads_nothing_is_cut_off() {
+async fn member_that_stops_reading_is_disconnected() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 10).await;
@@ -210,7 +211,7 @@ async fn a_member_that_reads_nothing_is_cut_off() {
     answer.context = beat.context;
     let begun = Instant::now();
     let served = || learner.transport.streams()[0].message_served;
-    // Fills the sockets' buffers, then our queue, then is refused; never waits.
+    // Fills the socket buffers and then the send queue. Further sends are refused without blocking.
     while served() {
         for _ in 0..4096 {
             let _ = learner.transport.send(member.id, &answer);
@@ -226,7 +227,7 @@ async fn a_member_that_reads_nothing_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_members_that_we_dial_do_no_harm() {
+async fn corrupt_streams_from_a_member_do_no_harm() {
     let (hostile, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&hostile, &other]).await;
     let before = resident_bytes();
@@ -247,7 +248,8 @@ async fn hostile_members_that_we_dial_do_no_harm() {
             }
             match random.u8(0..4) {
                 0 => bytes.iter_mut().for_each(|byte| *byte = random.u8(..)),
-                // Unknown fields end a dialer for good, so mostly break what is no field number.
+                // An unknown field stops the dial task permanently, so mostly avoid corrupting
+                // field numbers.
                 1 => bytes.truncate(random.usize(1..bytes.len())),
                 2 => bytes[random.usize(0..9)] = random.u8(..),
                 _ => {}
@@ -278,7 +280,7 @@ async fn hostile_members_that_we_dial_do_no_harm() {
 }
 
 #[tokio::test]
-async fn hostile_answers_to_our_dials_and_polls_do_no_harm() {
+async fn malformed_responses_to_dials_and_polls_do_no_harm() {
     let (hostile, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::joined(&[&other, &hostile]).await;
     let before = resident_bytes();

@@ -1,4 +1,5 @@
-//! What the learner makes of a snapshot: it goes on by itself, or has it installed.
+//! Tests of how the learner's task handles a snapshot: it either continues from its own log, or
+//! delivers the snapshot for installation.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::fast::peer::running::{Delivered, Running};
 use crate::fast::peer::snapshots::{A_WHILE, database};
 
 impl Running {
-    /// Its end, which comes soon.
+    /// Waits for the task to exit.
     async fn end(&mut self) -> LearnerEnd {
         let end = timeout(SOON, &mut self.end).await;
         end.expect("it ends").unwrap()
@@ -46,7 +47,7 @@ impl Running {
     }
 }
 
-/// Where a log was cut whose primary has voter 7, and us.
+/// The start of a log whose members are voter 7 and the learner.
 fn cut(index: u64, term: u64) -> Cut {
     let group = ConfState {
         voters: vec![7],
@@ -61,7 +62,7 @@ fn cut(index: u64, term: u64) -> Cut {
     }
 }
 
-/// A learner cut at index 300 of term 2, and its leader, who has dialled both streams.
+/// A learner at index 300 of term 2, and its leader, with streams connected in both directions.
 struct Stage {
     learner: Learner,
     running: Running,
@@ -86,14 +87,14 @@ impl Stage {
         }
     }
 
-    /// The leader sends a message.
+    /// Sends a message from the leader.
     async fn say(&self, message: &Message) {
         let bytes = message.encode_to_vec();
         let answer = self.learner.posted_by(&self.leader, "/raft", &bytes).await;
         assert_eq!(answer.unwrap().status, 204);
     }
 
-    /// What we say next.
+    /// Receives the learner's next message.
     async fn hear(&mut self) -> Message {
         let heard = timeout(SOON, self.answers.take_message()).await;
         Message::decode(heard.expect("we say something").as_slice()).unwrap()
@@ -114,7 +115,7 @@ impl Stage {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_durable_already_is_answered_at_once() {
+async fn already_durable_snapshot_gets_204_immediately() {
     let mut stage = Stage::begin().await;
     stage.say(&append(stage.leader.id, 2, 300)).await;
     assert_eq!(stage.hear().await, stage.ack(2, 300));
@@ -130,7 +131,7 @@ async fn a_snapshot_that_is_durable_already_is_answered_at_once() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_received_but_not_durable_is_answered_when_it_is() {
+async fn covered_snapshot_gets_204_once_its_index_is_durable() {
     let mut stage = Stage::begin().await;
     let mut entries = append(stage.leader.id, 2, 300);
     entries.entries = (301..=310).map(|index| entry(2, index, b"x")).collect();
@@ -138,7 +139,7 @@ async fn a_snapshot_that_is_received_but_not_durable_is_answered_when_it_is() {
     stage.say(&entries).await;
     assert_eq!(stage.hear().await, stage.ack(2, 300));
     let mut upload = stage.send(&snapshot_message(stage.leader.id, 2, 306)).await;
-    // By the snapshot we learn that it is committed.
+    // The snapshot shows that entries up to its index are committed.
     assert_eq!(stage.hear().await, stage.ack(2, 300));
     let mut delivered = Vec::new();
     while delivered.len() < 6 {
@@ -157,7 +158,7 @@ async fn a_snapshot_that_is_received_but_not_durable_is_answered_when_it_is() {
 }
 
 #[tokio::test]
-async fn a_snapshot_beyond_our_log_is_installed_and_entries_go_on_from_there() {
+async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
     let mut stage = Stage::begin().await;
     let leader = stage.leader.id;
     let mut upload = stage.send(&snapshot_message(leader, 4, 400)).await;
@@ -167,19 +168,19 @@ async fn a_snapshot_beyond_our_log_is_installed_and_entries_go_on_from_there() {
         std::fs::read(snapshot.database.path()).unwrap(),
         database(10_000)
     );
-    // Nobody answers, and nothing piles up.
+    // During the installation, messages are dropped without a response and do not accumulate.
     let beat = heartbeat(leader, 4, b"12345678");
     for _ in 0..500 {
         stage.say(&beat).await;
     }
     assert!(upload.is_held(A_WHILE).await);
-    // Not muted: it goes on in a moment.
+    // The transport is not muted, because the learner will resume shortly.
     let transport = stage.learner.transport.clone();
     let probe = outgoing(leader, MessageKind::HeartbeatResp, 4, 0);
     assert_ne!(transport.send(leader, &probe), Err(Refused::Muted));
     assert_eq!(stage.hear().await, probe);
 
-    // What was durable before is no concern of the log that begins now.
+    // A durable index from before the installation must not apply to the new log.
     stage.running.durable.send_replace(RaftIndex(999));
     snapshot.installed.tell();
     assert_eq!(stage.hear().await, stage.ack(4, 400));
@@ -187,7 +188,7 @@ async fn a_snapshot_beyond_our_log_is_installed_and_entries_go_on_from_there() {
     assert_eq!(stage.running.view.borrow().leader, Some(leader));
     drop(snapshot.database);
     stage.learner.await_spooled(&[]).await;
-    // And messages are read again.
+    // Messages are processed again.
     stage.say(&beat).await;
     let answer = stage.hear().await;
     assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
@@ -195,9 +196,10 @@ async fn a_snapshot_beyond_our_log_is_installed_and_entries_go_on_from_there() {
     assert!(matches!(stage.running.end().await, LearnerEnd::Stopped));
 }
 
-/// The leader keeps its log for the snapshot's answer, and sends a new one to whoever speaks.
+/// The leader retains its log while the request is open, and any response would trigger a new
+/// snapshot.
 #[tokio::test]
-async fn while_the_standby_takes_nothing_the_leader_is_let_go_and_hears_nothing() {
+async fn stuck_standby_aborts_the_request_and_stops_responses() {
     let mut stage = Stage::begin().await;
     let leader = stage.leader.id;
     let beat = heartbeat(leader, 4, b"12345678");
@@ -211,7 +213,7 @@ async fn while_the_standby_takes_nothing_the_leader_is_let_go_and_hears_nothing(
     let snapshot = stage.running.snapshot().await;
     let ended = timeout(Duration::from_secs(6), upload.answer()).await;
     assert!(ended.expect("it is cut").is_none());
-    // What is here is installed all the same, and the first thing said is that it is.
+    // The spooled snapshot is still installed, and the next message acknowledges it.
     stage.running.trouble.send_replace(None);
     snapshot.installed.tell();
     assert_eq!(stage.hear().await, stage.ack(4, 400));
@@ -220,9 +222,10 @@ async fn while_the_standby_takes_nothing_the_leader_is_let_go_and_hears_nothing(
     assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
 }
 
-/// Its connections break meanwhile: it does not know that we have it, and sends the next one.
+/// The leader's connections break during the installation, so it does not learn of the result and
+/// sends another snapshot.
 #[tokio::test]
-async fn a_leader_is_told_of_an_installation_when_it_sends_the_next_snapshot() {
+async fn installed_snapshot_is_acked_when_the_leader_sends_another() {
     let mut stage = Stage::begin().await;
     let leader = stage.leader.id;
     let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
@@ -234,7 +237,7 @@ async fn a_leader_is_told_of_an_installation_when_it_sends_the_next_snapshot() {
     eventually(|| transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.tell();
     eventually(|| transport.stats().snapshots_installed.value() == 1).await;
-    // It may be another one by now, as far as we know.
+    // No acknowledgement yet: the leader may have restarted with a shorter log.
     stage.say(&heartbeat(leader, 4, b"12345678")).await;
     let answer = stage.hear().await;
     assert_eq!(answer.r#type, MessageKind::HeartbeatResp.number());
@@ -245,13 +248,13 @@ async fn a_leader_is_told_of_an_installation_when_it_sends_the_next_snapshot() {
     assert_eq!(stage.hear().await, stage.ack(4, 400));
     assert!(upload.answer().await.is_none());
     assert_eq!(transport.stats().snapshots_begun.value(), 1);
-    // If its log does not reach back to there, the next one is taken.
+    // If the leader's log does not reach back to the first snapshot, its next one is accepted.
     let _upload = stage.send(&snapshot_message(leader, 4, 420)).await;
     assert_eq!(stage.running.snapshot().await.at.index, RaftIndex(420));
 }
 
 #[tokio::test]
-async fn a_newer_snapshot_that_comes_meanwhile_is_installed_next() {
+async fn newer_snapshot_during_an_installation_is_installed_next() {
     let mut stage = Stage::begin().await;
     let first = stage.send(&snapshot_message(stage.leader.id, 4, 400)).await;
     let snapshot = stage.running.snapshot().await;
@@ -267,7 +270,7 @@ async fn a_newer_snapshot_that_comes_meanwhile_is_installed_next() {
 }
 
 #[tokio::test]
-async fn one_that_is_no_newer_is_answered_once_the_first_is_installed() {
+async fn duplicate_snapshot_gets_204_once_the_first_is_installed() {
     let mut stage = Stage::begin().await;
     let _first = stage.send(&snapshot_message(stage.leader.id, 4, 400)).await;
     let snapshot = stage.running.snapshot().await;
@@ -279,7 +282,7 @@ async fn one_that_is_no_newer_is_answered_once_the_first_is_installed() {
 }
 
 #[tokio::test]
-async fn a_snapshot_without_us_ends_the_stream_in_silence() {
+async fn snapshot_without_the_learner_halts_and_mutes() {
     let mut stage = Stage::begin().await;
     let mut message = snapshot_message(stage.leader.id, 4, 400);
     let metadata = message
@@ -305,7 +308,7 @@ async fn a_snapshot_without_us_ends_the_stream_in_silence() {
 }
 
 #[tokio::test]
-async fn one_that_waits_for_a_snapshot_refuses_one_without_us_too() {
+async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let peer = (learner.take_inbox(), learner.transport.clone());
@@ -331,9 +334,9 @@ async fn one_that_waits_for_a_snapshot_refuses_one_without_us_too() {
     assert!(upload.answer().await.is_none());
 }
 
-/// The primary's log may reach back to its first entry: then no snapshot ever comes.
+/// A leader that still has its first entry never sends a snapshot.
 #[tokio::test]
-async fn one_that_waits_for_a_snapshot_takes_a_whole_log_instead() {
+async fn waiting_learner_accepts_the_log_from_its_first_entry() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let transport = learner.transport.clone();
@@ -358,7 +361,7 @@ async fn one_that_waits_for_a_snapshot_takes_a_whole_log_instead() {
         panic!("something else");
     };
     installed.tell();
-    // A leader repeats what was not answered.
+    // A leader resends an unacknowledged append.
     eventually(|| stage.running.view.borrow().last_heard.is_some()).await;
     tokio::time::sleep(A_WHILE).await;
     stage.say(&all).await;
@@ -369,12 +372,12 @@ async fn one_that_waits_for_a_snapshot_takes_a_whole_log_instead() {
 }
 
 #[tokio::test]
-async fn a_snapshot_whose_answer_gets_lost_is_no_reason_for_another_one() {
+async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let mut stage = Stage::begin().await;
     let leader = stage.leader.id;
     let upload = stage.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = stage.running.snapshot().await;
-    // The leader's stream is not read when the learner goes on: its first answer is held back.
+    // The msgapp stream is down when the learner resumes, so its first acknowledgement is withheld.
     let transport = stage.learner.transport.clone();
     stage
         .leader
@@ -383,7 +386,7 @@ async fn a_snapshot_whose_answer_gets_lost_is_no_reason_for_another_one() {
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.tell();
     assert_eq!(upload.answer().await.unwrap().status, 204);
-    // What a leader does then: it probes behind the snapshot, after the next answer.
+    // A real leader then probes at the snapshot's index after the next heartbeat response.
     tokio::time::sleep(config().answer_timeout + Duration::from_millis(1200)).await;
     let mut probe = append(leader, 4, 400);
     probe.log_term = 2;

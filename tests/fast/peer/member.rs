@@ -1,4 +1,4 @@
-//! A scripted member: answers what we dial and ask, and notes what it was asked.
+//! A scripted member of the primary: serves configured responses, and records the requests.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -15,20 +15,20 @@ use tokio::time::timeout;
 use crate::fast::peer::client::{SOON, header};
 use crate::fast::peer::harness::{CLUSTER, US};
 
-/// What is answered to a path.
+/// The scripted response for a path.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
-    /// A status, headers (each line ended with CR LF) and a body.
+    /// A status, headers (each line ending in CR LF) and a body.
     Text(u16, String, String),
     /// Exactly these bytes, then the connection is closed.
     Raw(Vec<u8>),
     /// An endless body, fed by [`FakeMember::write`].
     Stream,
-    /// Nothing, with the connection kept open.
+    /// No response, with the connection kept open.
     Hang,
 }
 
-/// A request as it arrived.
+/// A recorded request.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) method: String,
@@ -51,7 +51,7 @@ struct State {
     streams_begun: HashMap<String, usize>,
 }
 
-/// A member of the primary, as far as the peer port goes.
+/// The peer port of a fake member.
 pub(crate) struct FakeMember {
     pub(crate) id: MemberId,
     pub(crate) address: SocketAddr,
@@ -67,7 +67,8 @@ impl Drop for FakeMember {
 }
 
 impl FakeMember {
-    /// Streams and messages are accepted; it claims to be 3.5.1 and refuses to list members.
+    /// Starts a member that accepts streams and messages, reports version 3.5.1, and returns 404
+    /// for `/members`.
     pub(crate) async fn start(id: u64) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -100,8 +101,8 @@ impl FakeMember {
         }
     }
 
-    /// From now on paths that begin like this are answered so; the longest beginning counts, and
-    /// of equal ones the last given.
+    /// Sets the response for paths with this prefix, replacing any earlier one. The longest
+    /// matching prefix wins.
     pub(crate) fn answer(&self, path: &str, reply: Reply) {
         let replies = &mut self.state.lock().unwrap().replies;
         replies.retain(|(known, _)| known != path);
@@ -109,23 +110,23 @@ impl FakeMember {
         replies.sort_by_key(|(known, _)| std::cmp::Reverse(known.len()));
     }
 
-    /// Lists these members, and us, when asked.
+    /// Makes `/members` list these members and the learner.
     pub(crate) fn list(&self, members: &[&FakeMember], our_url: &str) {
         let listed: Vec<Member> = members.iter().map(|member| member.member()).collect();
         self.answer("/members", listing(&listed, our_url));
     }
 
-    /// Writes into the latest stream of this kind, once there is one.
+    /// Writes to the latest stream of this kind, waiting until there is one.
     pub(crate) async fn write(&self, kind: &str, bytes: &[u8]) {
         let stream = || self.state.lock().unwrap().streams.get(kind).cloned();
         crate::fast::peer::harness::eventually(|| stream().is_some()).await;
         if let Some(stream) = stream() {
-            // Whether it arrives is what the tests look at.
+            // The tests check whether the bytes arrive.
             let _ = stream.send(bytes.to_vec());
         }
     }
 
-    /// Ends the latest stream of this kind.
+    /// Closes the latest stream of this kind.
     pub(crate) fn hang_up(&self, kind: &str) {
         self.state.lock().unwrap().streams.remove(kind);
     }
@@ -135,12 +136,12 @@ impl FakeMember {
         state.streams_begun.get(kind).copied().unwrap_or(0)
     }
 
-    /// Waits until so many streams of this kind were begun in all.
+    /// Waits until `count` streams of this kind have been opened in total.
     pub(crate) async fn await_streams(&self, kind: &str, count: usize) {
         crate::fast::peer::harness::eventually(|| self.streams_begun(kind) >= count).await;
     }
 
-    /// The requests whose path begins like this.
+    /// The recorded requests whose path has this prefix.
     pub(crate) fn seen(&self, path: &str) -> Vec<Seen> {
         let state = self.state.lock().unwrap();
         let matching = state.seen.iter().filter(|seen| seen.path.starts_with(path));
@@ -148,13 +149,13 @@ impl FakeMember {
     }
 }
 
-/// The answer to `GET /version`.
+/// A response to `GET /version`.
 pub(crate) fn version(server: &str, cluster: &str) -> Reply {
     let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
     Reply::Text(200, String::new(), body)
 }
 
-/// The answer to `GET /members`: these, and us as a learner.
+/// A response to `GET /members` with these members and the learner.
 pub(crate) fn listing(members: &[Member], our_url: &str) -> Reply {
     let us = format!(
         r#"{{"id":{},"peerURLs":["{our_url}"],"isLearner":true}}"#,
@@ -243,7 +244,8 @@ async fn read_request(tcp: &mut TcpStream) -> Option<Seen> {
             break end + 4;
         }
         let count = tcp.read_buf(&mut bytes).await.ok()?;
-        // Whoever gets no answer asks whether we speak TLS.
+        // A client that gets no response retries with a TLS handshake (first byte 0x16) to diagnose
+        // it.
         if count == 0 || bytes.first() == Some(&0x16) {
             return None;
         }

@@ -1,4 +1,5 @@
-//! The peer transport on real sockets, against scripted members.
+//! Tests of the peer transport and the learner's task on loopback sockets, against scripted
+//! members. This directory also contains their harness: a fake member and a raw HTTP client.
 pub(crate) mod client;
 pub(crate) mod dials;
 pub(crate) mod harness;

@@ -1,4 +1,4 @@
-//! What we answer, row by row of section 2.2 of the protocol's description.
+//! Tests of the responses on each route of the peer port.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::fast::peer::harness::{
 use crate::fast::peer::member::{FakeMember, Reply};
 
 #[tokio::test]
-async fn a_stream_begins_at_once_and_is_kept_alive() {
+async fn stream_starts_immediately_and_sends_link_heartbeats() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     for (kind, beat) in [
@@ -70,7 +70,7 @@ async fn a_second_dial_replaces_the_first() {
 }
 
 #[tokio::test]
-async fn stream_dials_that_do_not_fit_are_told_why() {
+async fn invalid_stream_dials_get_etcds_error_responses() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let good = "/raft/stream/message/7";
@@ -146,7 +146,7 @@ fn leaked(text: &str) -> &'static str {
 }
 
 #[tokio::test]
-async fn a_post_is_taken_or_told_why_not() {
+async fn post_is_accepted_or_gets_etcds_error_response() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     let mut large = append(member.id, 2, 10);
@@ -213,7 +213,7 @@ async fn a_body_beyond_the_limit_is_refused() {
     let mut upload = Upload::begin(learner.address, "/raft", &headers).await;
     assert!(upload.chunk(&vec![0; 100_001]).await);
     assert_eq!(upload.answer().await.unwrap().status, 413);
-    // An announced length is refused without waiting for the body.
+    // An excessive `Content-Length` is rejected without waiting for the body.
     headers.push(("Content-Length", "100001"));
     let mut head = request("GET", "/raft", &headers, b"");
     head.splice(..3, *b"POST");
@@ -241,7 +241,7 @@ async fn an_unknown_field_in_a_post_is_reported() {
 }
 
 #[tokio::test]
-async fn probing_tells_the_time() {
+async fn probing_returns_the_current_time() {
     let learner = Learner::start(config()).await;
     let answer = get(learner.address, "/raft/probing", &[]).await;
     assert_eq!(answer.status, 200);
@@ -253,7 +253,7 @@ async fn probing_tells_the_time() {
 }
 
 #[tokio::test]
-async fn version_is_as_members_give_it() {
+async fn version_response_has_etcds_format() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let version = get(learner.address, "/version", &[]).await;
@@ -268,7 +268,7 @@ async fn version_is_as_members_give_it() {
 }
 
 #[tokio::test]
-async fn what_only_leaders_serve_is_not_found() {
+async fn unsupported_paths_return_404() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let paths = [
@@ -294,7 +294,7 @@ async fn what_only_leaders_serve_is_not_found() {
 }
 
 #[tokio::test]
-async fn before_we_joined_nothing_is_claimed() {
+async fn requests_are_refused_before_joining() {
     let learner = Learner::start(config()).await;
     let member = FakeMember::start(7).await;
     let headers = raft_headers(member.id);
@@ -308,7 +308,7 @@ async fn before_we_joined_nothing_is_claimed() {
     }
     assert_eq!(get(learner.address, "/version", &[]).await.status, 404);
     assert_eq!(get(learner.address, "/members", &[]).await.status, 503);
-    // And from then on all goes well, without another listener.
+    // After joining, the same listener accepts streams.
     learner.join(&[&member]);
     drop(learner.dialled_by(&member, "message").await);
 }
@@ -336,7 +336,7 @@ async fn each_connection_carries_one_request() {
 }
 
 #[tokio::test]
-async fn only_what_concerns_the_learner_reaches_it() {
+async fn only_appends_and_heartbeats_reach_the_learner() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     for kind in MessageKind::ALL {
@@ -359,7 +359,7 @@ async fn only_what_concerns_the_learner_reaches_it() {
 }
 
 #[tokio::test]
-async fn our_member_list_follows_theirs() {
+async fn member_list_follows_the_primary() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::joined(&[&a]).await;
     a.list(&[&a, &b], &learner.url());

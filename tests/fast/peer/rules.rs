@@ -1,7 +1,7 @@
-//! One test for each of the hard rules: what a learner could break in real members.
+//! Tests of the hard rules: the ways in which a learner could damage real members.
 //!
-//! The numbers are those of the table in section 1 of the protocol's description. H17, conf
-//! changes in the numbering of another library, is the learner's.
+//! The rules are numbered as in the documentation of the transport's `filter` module. H13 is
+//! covered by the snapshot tests, and H17 by the unit tests of `Membership`.
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,10 @@ use crate::fast::peer::harness::{
 };
 use crate::fast::peer::member::{FakeMember, Reply, version};
 
-/// All that is ever answered.
+/// Every status that the peer port may return.
 const STATUSES: [u16; 9] = [200, 204, 400, 404, 405, 412, 413, 500, 503];
 
-/// Asks every path in every way, with headers of all sorts, and returns what came back.
+/// Requests every path with every method, omitting each header in turn, and returns the responses.
 async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, Answer)> {
     let paths = [
         "/raft/stream/msgapp/7",
@@ -46,7 +46,7 @@ async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, 
     for path in paths {
         for method in ["GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS"] {
             for missing in 0..=full.len() {
-                // The others are no reason to refuse a stream.
+                // Only these headers are required for a stream.
                 let fits = ![1, 3, 4].contains(&missing);
                 let served = method == "GET" && path.ends_with("/7") && fits;
                 if served && !learner.transport.members().is_empty() {
@@ -67,13 +67,13 @@ async fn ask_everything(learner: &Learner, member: &FakeMember) -> Vec<(String, 
 }
 
 #[tokio::test]
-async fn h01_no_stream_dial_and_h02_no_post_is_answered_with_a_fatal_status() {
+async fn h01_and_h02_no_response_has_status_410_or_403() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::start(config()).await;
     let before = ask_everything(&learner, &member).await;
     learner.join(&[&member]);
     let joined = ask_everything(&learner, &member).await;
-    // Not even once we are removed ourselves, or the member is.
+    // Also after the learner, and then the member, has been removed.
     let gone = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     let removed = Reply::Text(410, gone.into(), "removed member\n".into());
     member.answer("/raft/stream/", removed);
@@ -101,7 +101,7 @@ impl<T, const N: usize> ConcatAll<T> for [Vec<T>; N] {
 }
 
 #[tokio::test]
-async fn h03_the_version_in_a_stream_answer_is_always_whole() {
+async fn h03_stream_response_always_has_a_valid_semver() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     for (theirs, shown) in [("3.7.0-rc.1+build", "3.7.0"), ("3.6.14", "3.6.14")] {
@@ -111,7 +111,7 @@ async fn h03_the_version_in_a_stream_answer_is_always_whole() {
         let stream = learner.dialled_by(&member, "message").await;
         assert_eq!(header(&stream.head, "x-server-version"), Some(shown));
     }
-    // What is none is not taken over.
+    // An invalid version from a member is not adopted.
     for theirs in ["3.4", "v3.4.0", "", "3.4.0\\u0000", "latest"] {
         let asked = member.seen("/version").len();
         member.answer("/version", version(theirs, "3.4.0"));
@@ -134,7 +134,7 @@ async fn h04_the_msgapp_stream_carries_zeros_only() {
         assert_eq!(message.take_message().await, ack.encode_to_vec());
     }
     assert_eq!(msgapp.take(5).await, [0; 5]);
-    // Without a message stream messages go by POST, never here.
+    // Without a message stream, messages are POSTed, and never use the msgapp stream.
     drop(message);
     eventually(|| !learner.transport.streams()[0].message_served).await;
     let ack = outgoing(member.id, MessageKind::AppResp, 2, 7);
@@ -143,7 +143,7 @@ async fn h04_the_msgapp_stream_carries_zeros_only() {
     assert_eq!(msgapp.take(5).await, [0; 5]);
 }
 
-/// Tries to send what must not leave, and checks that it did not.
+/// Asserts that each message is refused, and that none reaches the member.
 async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Message>) {
     let mut stream = learner.dialled_by(member, "message").await;
     for message in messages {
@@ -152,7 +152,7 @@ async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Me
     }
     let allowed = outgoing(member.id, MessageKind::HeartbeatResp, 2, 0);
     learner.transport.send(member.id, &allowed).unwrap();
-    // The first that arrives is the allowed one.
+    // The allowed message must be the first to arrive.
     assert_eq!(stream.take_message().await, allowed.encode_to_vec());
     let posted = member
         .seen("/raft")
@@ -162,7 +162,7 @@ async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Me
 }
 
 #[tokio::test]
-async fn h05_no_proposal_leaves() {
+async fn h05_proposals_are_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 10).await;
@@ -174,7 +174,7 @@ async fn h05_no_proposal_leaves() {
 }
 
 #[tokio::test]
-async fn h06_no_read_index_request_leaves() {
+async fn h06_read_index_requests_are_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 10).await;
@@ -185,7 +185,7 @@ async fn h06_no_read_index_request_leaves() {
 }
 
 #[tokio::test]
-async fn h07_and_h08_no_hash_is_ever_answered() {
+async fn h07_and_h08_hashkv_always_returns_404() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let headers = raft_headers(member.id);
@@ -209,7 +209,7 @@ async fn h09_no_member_attributes_are_proposed() {
     learner.hear(&member, 2, 10).await;
     let mut proposal = outgoing(member.id, MessageKind::Prop, 0, 0);
     proposal.entries = vec![entry(0, 0, br#"{"name":"us","clientURLs":[]}"#)];
-    // Nor under the name of something that may leave.
+    // The entry is also refused inside an allowed message type.
     let mut disguised = proposal.clone();
     disguised.r#type = MessageKind::AppResp.number();
     disguised.term = 2;
@@ -219,7 +219,7 @@ async fn h09_no_member_attributes_are_proposed() {
 }
 
 #[tokio::test]
-async fn h10_no_term_above_the_leaders_leaves() {
+async fn h10_term_above_the_leaders_is_never_sent() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     let answer = |term| outgoing(member.id, MessageKind::HeartbeatResp, term, 0);
@@ -238,7 +238,7 @@ async fn h10_no_term_above_the_leaders_leaves() {
         .into_iter()
         .flat_map(|kind| [3, 7, u64::MAX].map(|term| outgoing(member.id, kind, term, 0)))
         .collect();
-    // A candidate's term is no leader's.
+    // A candidate's term does not count as a leader's term.
     let mut vote = heartbeat(member.id, 9, b"");
     vote.r#type = MessageKind::Vote.number();
     member.write("message", &encode_message(&vote)).await;
@@ -251,7 +251,7 @@ async fn h10_no_term_above_the_leaders_leaves() {
 }
 
 #[tokio::test]
-async fn h11_our_version_is_the_smallest_of_the_voters() {
+async fn h11_advertised_version_is_the_lowest_among_voters() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut other_learner = FakeMember::start(6).await;
     other_learner.is_learner = true;
@@ -266,12 +266,12 @@ async fn h11_our_version_is_the_smallest_of_the_voters() {
     };
     shows("3.5.33").await;
     assert_eq!(get(learner.address, "/version", &[]).await.body, wanted);
-    // One that is down keeps what it said last.
+    // The last reported version of an unreachable member still counts.
     b.answer("/version", Reply::Raw(Vec::new()));
     let asked = b.seen("/version").len();
     eventually(|| b.seen("/version").len() > asked + 3).await;
     assert_eq!(get(learner.address, "/version", &[]).await.body, wanted);
-    // An upgrade is followed.
+    // The advertised version follows an upgrade.
     b.answer("/version", version("3.7.1", "3.6.0"));
     shows("3.6.14").await;
 }
@@ -281,7 +281,7 @@ async fn eventually_version(learner: &Learner, wanted: Option<Version>) {
 }
 
 #[tokio::test]
-async fn h12_version_is_answered_at_once_whatever_the_members_do() {
+async fn h12_version_responds_immediately_even_if_members_hang() {
     let member = FakeMember::start(7).await;
     member.answer("/version", Reply::Hang);
     let learner = Learner::joined(&[&member]).await;
@@ -294,7 +294,7 @@ async fn h12_version_is_answered_at_once_whatever_the_members_do() {
 }
 
 #[tokio::test]
-async fn h14_a_new_member_gets_no_list_from_us() {
+async fn h14_member_list_is_never_served() {
     let (a, b) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let learner = Learner::start(config()).await;
     let is_json = |answer: &Answer| serde_json::from_str::<serde_json::Value>(&answer.body).is_ok();
@@ -302,7 +302,7 @@ async fn h14_a_new_member_gets_no_list_from_us() {
     learner.join(&[&a, &b]);
     let answer = get(learner.address, "/members", &[]).await;
     assert!(answer.status == 503 && !is_json(&answer));
-    // An empty list, as a member gives that has none, is not taken over.
+    // An empty list from a member is not adopted.
     let cluster = "X-Etcd-Cluster-Id: 1db583717a902f9c\r\n";
     for member in [&a, &b] {
         member.answer("/members", Reply::Text(200, cluster.into(), "[]".into()));
@@ -313,7 +313,7 @@ async fn h14_a_new_member_gets_no_list_from_us() {
 }
 
 #[tokio::test]
-async fn h15_downgrade_is_not_answered_and_the_cluster_version_is_theirs() {
+async fn h15_downgrade_returns_404_and_cluster_version_is_mirrored() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let answer = get(learner.address, "/downgrade/enabled", &[]).await;
@@ -332,7 +332,7 @@ async fn h15_downgrade_is_not_answered_and_the_cluster_version_is_theirs() {
 }
 
 #[tokio::test]
-async fn h16_only_what_is_durable_is_acknowledged_and_rejects_do_not_loop() {
+async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     learner.hear(&member, 2, 10).await;
@@ -411,9 +411,9 @@ async fn h19_nothing_above_the_leaders_last_index_is_acknowledged() {
     );
 }
 
-/// It may have been started again with old files, in the term that it had before.
+/// The leader may have restarted from an old data directory, in the same term as before.
 #[tokio::test]
-async fn h19_what_a_leader_has_shown_counts_until_its_connection_ends() {
+async fn h19_leaders_last_index_is_forgotten_on_disconnect() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
     eventually(|| learner.transport.streams()[0].msgapp_dialled).await;
@@ -431,7 +431,7 @@ async fn h19_what_a_leader_has_shown_counts_until_its_connection_ends() {
 }
 
 #[tokio::test]
-async fn nothing_leaves_before_we_joined_or_while_muted() {
+async fn nothing_is_sent_before_joining_or_while_muted() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::start(config()).await;
     let answer = outgoing(member.id, MessageKind::HeartbeatResp, 2, 0);

@@ -1,4 +1,4 @@
-//! A learner's task with the far ends of its channels.
+//! Spawns a learner task for tests, and keeps the other ends of its channels.
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// A learner's task.
 pub(crate) struct Running {
     pub(crate) end: JoinHandle<LearnerEnd>,
     pub(crate) deliveries: mpsc::UnboundedReceiver<Delivery>,
@@ -20,7 +19,7 @@ pub(crate) struct Running {
     pub(crate) stop: CancellationToken,
 }
 
-/// A snapshot to be installed.
+/// A snapshot that the learner delivered for installation.
 pub(crate) struct Delivered {
     pub(crate) database: Arc<SpoolFile>,
     pub(crate) at: Cut,
@@ -28,7 +27,7 @@ pub(crate) struct Delivered {
 }
 
 impl Running {
-    /// Starts one that goes on from here, or waits for a snapshot.
+    /// Starts a learner that resumes at `from`, or waits for a snapshot if that is `None`.
     pub(crate) fn start(
         us: MemberId,
         from: Option<Cut>,

@@ -1,4 +1,5 @@
-//! Snapshots that go wrong: broken off, too large, too slow, no room, no snapshots at all.
+//! Tests of snapshot requests that fail: truncated, too large, too slow, malformed, or without disk
+//! space.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use crate::fast::peer::snapshots::{A_WHILE, begin, body, database, patient};
 
 type Posted = (Option<Answer>, Duration);
 
-/// POSTs a snapshot and measures how long the answer, or the end of the connection, takes.
+/// POSTs a snapshot, and measures the time until the response or the end of the connection.
 async fn post(learner: &Learner, member: &FakeMember, body: &[u8]) -> Posted {
     let begun = Instant::now();
     let answer = learner.posted_by(member, "/raft/snapshot", body).await;
@@ -33,7 +34,7 @@ fn why(learner: &Learner) -> String {
     }
 }
 
-/// Nothing of it is left, nothing was handed over, and the leader has to wait.
+/// Asserts that the spool is empty, nothing was delivered, and the leader is in backoff.
 async fn assert_failed(learner: &mut Learner, leader: &FakeMember, reason: &str) {
     let stats = learner.transport.stats();
     eventually(|| stats.snapshots_failed.value() == 1).await;
@@ -45,7 +46,7 @@ async fn assert_failed(learner: &mut Learner, leader: &FakeMember, reason: &str)
     assert_eq!(stats.snapshots_received.value(), 0);
 }
 
-/// From the next one on all is well again.
+/// Asserts that the next snapshot succeeds.
 async fn assert_recovers(learner: &mut Learner, leader: &FakeMember) {
     eventually(|| !learner.is_paused(leader)).await;
     let mut upload = begin(learner, leader, 4, 285).await;
@@ -55,19 +56,19 @@ async fn assert_recovers(learner: &mut Learner, leader: &FakeMember) {
 }
 
 #[tokio::test]
-async fn a_transfer_that_breaks_off_leaves_nothing() {
+async fn interrupted_chunked_transfer_leaves_no_file() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let upload = begin(&learner, &leader, 4, 285).await;
     learner.await_spooled(&["4-285-7-0.part"]).await;
-    // Without the last chunk, although at the end of one.
+    // Disconnect at a chunk boundary, without the final chunk.
     drop(upload);
     assert_failed(&mut learner, &leader, "").await;
     assert_recovers(&mut learner, &leader).await;
 }
 
 #[tokio::test]
-async fn a_transfer_that_breaks_off_before_its_stated_length_leaves_nothing() {
+async fn transfer_shorter_than_content_length_leaves_no_file() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let headers = raft_headers(leader.id);
@@ -86,7 +87,7 @@ async fn a_transfer_that_breaks_off_before_its_stated_length_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_full_disk_stops_a_transfer_and_is_named() {
+async fn full_disk_fails_the_transfer_and_is_reported() {
     let leader = FakeMember::start(7).await;
     let settings = TransportConfig {
         spool_free_bytes_min: u64::MAX,
@@ -101,7 +102,7 @@ async fn a_full_disk_stops_a_transfer_and_is_named() {
 }
 
 #[tokio::test]
-async fn a_spool_that_cannot_be_written_is_named_and_used_again_once_it_can() {
+async fn unwritable_spool_is_reported_and_works_once_repaired() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     eventually(|| learner.spool.exists()).await;
@@ -158,7 +159,7 @@ async fn without_a_spool_every_snapshot_fails() {
 }
 
 #[tokio::test]
-async fn a_database_without_an_end_is_cut_at_the_limit() {
+async fn endless_database_is_aborted_at_the_size_limit() {
     let leader = FakeMember::start(7).await;
     let settings = TransportConfig {
         snapshot_bytes_max: 3 << 20,
@@ -179,7 +180,7 @@ async fn a_database_without_an_end_is_cut_at_the_limit() {
 }
 
 #[tokio::test]
-async fn exactly_the_limit_is_no_failure() {
+async fn database_of_exactly_the_size_limit_is_accepted() {
     let leader = FakeMember::start(7).await;
     let settings = TransportConfig {
         snapshot_bytes_max: 2_000_000,
@@ -202,7 +203,7 @@ async fn exactly_the_limit_is_no_failure() {
 }
 
 #[tokio::test]
-async fn a_sender_that_falls_silent_or_only_keeps_us_busy_is_cut() {
+async fn stalled_or_trickling_transfer_is_aborted() {
     for is_silent in [true, false] {
         let leader = FakeMember::start(7).await;
         let silence = Duration::from_secs(1);
@@ -213,7 +214,7 @@ async fn a_sender_that_falls_silent_or_only_keeps_us_busy_is_cut() {
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
         let mut upload = begin(&learner, &leader, 4, 285).await;
         let begun = Instant::now();
-        // A byte now and then, so that it is never silent for long.
+        // Send an occasional byte, so that the transfer is slow but never idle.
         while !is_silent && learner.transport.stats().snapshots_failed.value() == 0 {
             upload.chunk(b"x").await;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -230,7 +231,7 @@ async fn a_sender_that_falls_silent_or_only_keeps_us_busy_is_cut() {
 }
 
 #[tokio::test]
-async fn an_empty_database_is_none() {
+async fn empty_database_fails_the_transfer() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let (answer, _) = post(&learner, &leader, &body(&leader, 4, 285, b"")).await;
@@ -238,7 +239,7 @@ async fn an_empty_database_is_none() {
     assert_failed(&mut learner, &leader, "no database").await;
 }
 
-/// Envelopes that are none, each with what is wrong with it.
+/// Invalid envelopes, each with a description of its defect.
 fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
     let good = body(leader, 4, 285, b"database");
     let claim = |length: u64| {
@@ -286,7 +287,7 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn h13_what_is_no_snapshot_is_refused_slowly() {
+async fn h13_invalid_envelope_gets_400_after_a_delay() {
     let leader = FakeMember::start(7).await;
     for (what, bytes) in bad_envelopes(&leader) {
         let settings = TransportConfig {
@@ -306,7 +307,7 @@ async fn h13_what_is_no_snapshot_is_refused_slowly() {
 }
 
 #[tokio::test]
-async fn what_comes_with_the_database_is_not_looked_into() {
+async fn data_field_of_the_snapshot_message_is_not_parsed() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let mut message = snapshot_message(leader.id, 4, 285);
@@ -321,7 +322,7 @@ async fn what_comes_with_the_database_is_not_looked_into() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_before_their_body_is_read() {
+async fn unknown_senders_are_refused_before_the_body_is_read() {
     let (leader, stranger) = (FakeMember::start(7).await, FakeMember::start(9).await);
     let learner = Learner::joined_with(patient(), &[&leader]).await;
     let bytes = body(&stranger, 4, 285, b"database");
@@ -342,7 +343,7 @@ async fn strangers_are_refused_before_their_body_is_read() {
         (412, "cluster ID mismatch\n")
     );
     assert!(answer.head.contains(&CLUSTER.to_string()));
-    // Neither waits for an end of the body.
+    // The rejection does not wait for the end of the body.
     let mut upload = learner.upload_by(&stranger).await;
     upload.chunk(&database(1000)).await;
     assert_eq!(upload.answer().await.unwrap().status, 404);
@@ -352,10 +353,10 @@ async fn strangers_are_refused_before_their_body_is_read() {
 }
 
 #[tokio::test]
-async fn h13_more_than_a_few_at_a_time_are_not_even_read() {
+async fn h13_excess_concurrent_requests_are_aborted_unread() {
     let leader = FakeMember::start(7).await;
     let learner = Learner::joined(&[&leader]).await;
-    // Each waits for more of its envelope.
+    // Each of these requests stalls in its envelope.
     let mut slow = Vec::new();
     for _ in 0..4 {
         let mut upload = learner.upload_by(&leader).await;
@@ -375,13 +376,13 @@ async fn h13_more_than_a_few_at_a_time_are_not_even_read() {
     assert!(first.is_held(Duration::from_millis(10)).await);
 }
 
-/// A later release may say something in a snapshot that must not be passed over.
+/// A later etcd version may add a field to the snapshot message that is unsafe to ignore.
 #[tokio::test]
-async fn a_snapshot_with_an_unknown_field_is_told_and_held_until_we_are_muted() {
+async fn snapshot_with_an_unknown_field_is_reported_and_held_until_muted() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let message = snapshot_message(leader.id, 4, 285).encode_to_vec();
-    // Field 20 of the message: the number 1.
+    // Append field 20 with the value 1.
     let message = [&message[..], &[0xa0, 0x01, 0x01]].concat();
     let length = u64::try_from(message.len()).unwrap().to_be_bytes();
     let mut upload = learner.upload_by(&leader).await;

@@ -1,4 +1,4 @@
-//! Snapshots that leaders send: how they are received, held, answered and superseded.
+//! Tests of how the transport receives, holds, completes and replaces snapshot requests.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,11 @@ use crate::fast::peer::harness::{
 };
 use crate::fast::peer::member::{FakeMember, Reply};
 
-/// As long as a test waits to see that nothing happens.
+/// How long a test waits to check that nothing happens.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(300);
 
-/// Who does not answer at once takes far longer than [`SOON`].
+/// A configuration in which a held request stays open much longer than [`SOON`], so that an
+/// immediate abort can be distinguished from a delayed one.
 pub(crate) fn patient() -> TransportConfig {
     TransportConfig {
         hold_after_mute: 3 * SOON,
@@ -26,20 +27,20 @@ pub(crate) fn patient() -> TransportConfig {
     }
 }
 
-/// A database of this many bytes, no two stretches alike.
+/// A fake database of this length, without repeating sections.
 pub(crate) fn database(length: usize) -> Vec<u8> {
     (0..length)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
         .collect()
 }
 
-/// What a leader POSTs: the envelope and a database.
+/// The body of a snapshot request: the envelope and a database.
 pub(crate) fn body(member: &FakeMember, term: u64, index: u64, database: &[u8]) -> Vec<u8> {
     let envelope = encode_message(&snapshot_message(member.id, term, index));
     [&envelope, database].concat()
 }
 
-/// Sends all of a snapshot.
+/// Sends a complete snapshot.
 async fn send(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> Upload {
     let mut upload = learner.upload_by(member).await;
     assert!(
@@ -51,7 +52,7 @@ async fn send(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> 
     upload
 }
 
-/// Sends its beginning.
+/// Starts a snapshot request, and leaves its body unfinished.
 pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> Upload {
     let begun = learner.transport.stats().snapshots_begun.value();
     let mut upload = learner.upload_by(member).await;
@@ -65,20 +66,20 @@ pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, ind
     upload
 }
 
-/// Waits until a leader no longer waits.
+/// Waits until the request is cancelled.
 async fn cancelled(received: &Received) -> Cancelled {
     eventually(|| received.cancelled().is_some()).await;
     received.cancelled().unwrap()
 }
 
 #[tokio::test]
-async fn a_snapshot_is_spooled_handed_over_held_and_answered() {
+async fn snapshot_is_spooled_and_gets_204_after_installation() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let content = database(5_000_001);
     let bytes = body(&leader, 4, 285, &content);
     let mut upload = learner.upload_by(&leader).await;
-    // In pieces that respect nothing.
+    // Chunk boundaries that ignore the structure of the body.
     for piece in [&bytes[..3], &bytes[3..100], &bytes[100..3_000_000]] {
         assert!(upload.chunk(piece).await);
     }
@@ -120,7 +121,7 @@ async fn a_snapshot_is_spooled_handed_over_held_and_answered() {
 }
 
 #[tokio::test]
-async fn what_it_covers_may_be_acknowledged_and_nothing_beyond() {
+async fn acks_are_allowed_up_to_the_snapshot_index() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let upload = send(&learner, &leader, 4, 285).await;
@@ -138,7 +139,7 @@ async fn what_it_covers_may_be_acknowledged_and_nothing_beyond() {
 }
 
 #[tokio::test]
-async fn h13_what_is_not_installed_is_cut_once_the_leader_may_count_us_as_inactive() {
+async fn h13_failed_snapshot_is_aborted_after_a_silent_period() {
     let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let upload = send(&learner, &leader, 4, 285).await;
@@ -146,7 +147,7 @@ async fn h13_what_is_not_installed_is_cut_once_the_leader_may_count_us_as_inacti
     assert!(!learner.is_paused(&leader));
     let dropped = Instant::now();
     drop(received);
-    // From now on nothing is said to that leader.
+    // Responses to that leader are now withheld.
     assert!(learner.is_paused(&leader) && !learner.is_paused(&other));
     learner.await_spooled(&[]).await;
     assert!(upload.answer().await.is_none());
@@ -158,10 +159,10 @@ async fn h13_what_is_not_installed_is_cut_once_the_leader_may_count_us_as_inacti
     assert!(paused >= config().snapshot_retry_min, "{paused:?}");
 }
 
-/// Lets one snapshot after the other fail, as a leader sends them that is answered at once, and
-/// returns how long each took to be received.
+/// Fails several snapshots in a row, each resent immediately as a leader would, and measures how
+/// long each takes to be accepted.
 #[tokio::test]
-async fn h13_waits_between_failures_grow_and_end_with_a_success() {
+async fn h13_backoff_grows_with_failures_and_resets_on_success() {
     let leader = FakeMember::start(7).await;
     let settings = TransportConfig {
         snapshot_retry_min: Duration::from_secs(1),
@@ -172,7 +173,7 @@ async fn h13_waits_between_failures_grow_and_end_with_a_success() {
     let mut gaps = Vec::new();
     for _ in 0..4 {
         let begun = Instant::now();
-        // Held, unread, as long as the pause lasts; cut if that is too long.
+        // During the backoff a request is held unread, and aborted after `hold_after_mute`.
         let received = loop {
             let upload = learner.upload_by(&leader).await;
             let bytes = body(&leader, 4, 285, &database(1000));
@@ -202,7 +203,7 @@ async fn h13_waits_between_failures_grow_and_end_with_a_success() {
 }
 
 #[tokio::test]
-async fn h13_while_muted_a_snapshot_is_not_even_read_and_then_cut() {
+async fn h13_snapshot_is_aborted_unread_while_muted() {
     let leader = FakeMember::start(7).await;
     let hold = Duration::from_secs(2);
     let settings = TransportConfig {
@@ -215,14 +216,14 @@ async fn h13_while_muted_a_snapshot_is_not_even_read_and_then_cut() {
     let upload = send(&learner, &leader, 4, 285).await;
     assert!(upload.answer().await.is_none());
     assert!(muted.elapsed() >= hold);
-    // Muted long ago: cut at once.
+    // Muted for long enough already: the request is aborted immediately.
     let again = Instant::now();
     let upload = send(&learner, &leader, 4, 285).await;
     assert!(upload.answer().await.is_none());
     assert!(again.elapsed() < hold);
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_begun.value(), 0);
-    // Unmuted meanwhile: taken.
+    // Unmuted while the request is held: the snapshot is accepted.
     learner.transport.set_muted(false);
     learner.transport.set_muted(true);
     let upload = send(&learner, &leader, 4, 285).await;
@@ -233,7 +234,7 @@ async fn h13_while_muted_a_snapshot_is_not_even_read_and_then_cut() {
 }
 
 #[tokio::test]
-async fn a_newer_term_ends_a_transfer_at_once_and_without_a_pause() {
+async fn newer_term_aborts_a_transfer_without_backoff() {
     let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = begin(&learner, &old, 4, 285).await;
@@ -252,7 +253,7 @@ async fn a_newer_term_ends_a_transfer_at_once_and_without_a_pause() {
         progress.phase,
         TransferPhase::Cancelled(Cancelled::NewerTerm(Term(5)))
     );
-    // What the old leader sends from now on is of no use either.
+    // Further snapshots from the old leader are refused too.
     let upload = send(&learner, &old, 4, 300).await;
     let begun = Instant::now();
     assert!(upload.answer().await.is_none());
@@ -262,7 +263,7 @@ async fn a_newer_term_ends_a_transfer_at_once_and_without_a_pause() {
 }
 
 #[tokio::test]
-async fn a_newer_term_ends_a_held_request_and_the_holder_is_told() {
+async fn newer_term_cancels_a_held_request() {
     let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
     let upload = send(&learner, &old, 4, 285).await;
@@ -280,7 +281,7 @@ async fn a_newer_term_ends_a_held_request_and_the_holder_is_told() {
     assert!(upload.answer().await.is_none());
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
-    // It is still a state of the primary, and may be installed.
+    // The database is still a valid state of the primary, and may be installed.
     assert!(received.database.path().exists());
     received.installed();
     learner.await_spooled(&[]).await;
@@ -288,10 +289,10 @@ async fn a_newer_term_ends_a_held_request_and_the_holder_is_told() {
 }
 
 #[tokio::test]
-async fn a_new_leaders_snapshot_takes_the_place_of_the_old_ones() {
+async fn new_leaders_snapshot_replaces_the_previous_one() {
     let (old, new) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined_with(patient(), &[&old, &new]).await;
-    // One that is held, then one that still comes in.
+    // First a held snapshot is replaced, then one that is still being received.
     let first = send(&learner, &old, 4, 285).await;
     let held = learner.recv_snapshot().await;
     let second = begin(&learner, &new, 5, 290).await;
@@ -319,10 +320,10 @@ async fn a_new_leaders_snapshot_takes_the_place_of_the_old_ones() {
 }
 
 #[tokio::test]
-async fn a_second_snapshot_of_one_leader_takes_the_place_of_the_first() {
+async fn second_snapshot_from_a_leader_replaces_the_first() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
-    // The same index each time: only the connection was lost, unnoticed.
+    // The same index each time, as when a connection is lost without the learner noticing.
     let first = begin(&learner, &leader, 4, 285).await;
     let second = send(&learner, &leader, 4, 285).await;
     assert!(first.answer().await.is_none());
@@ -344,7 +345,7 @@ async fn a_second_snapshot_of_one_leader_takes_the_place_of_the_first() {
 }
 
 #[tokio::test]
-async fn of_two_leaders_of_one_term_the_second_is_refused() {
+async fn snapshot_from_a_second_leader_in_one_term_is_refused() {
     let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let mut upload = begin(&learner, &leader, 4, 285).await;
@@ -359,7 +360,7 @@ async fn of_two_leaders_of_one_term_the_second_is_refused() {
 }
 
 #[tokio::test]
-async fn a_leader_that_goes_away_while_it_waits_is_told_to_the_holder() {
+async fn leader_disconnect_cancels_a_held_request() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let upload = send(&learner, &leader, 4, 285).await;
@@ -374,7 +375,7 @@ async fn a_leader_that_goes_away_while_it_waits_is_told_to_the_holder() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_removed_loses_its_request() {
+async fn removing_the_sender_cancels_its_request() {
     let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     let mut learner = Learner::joined(&[&leader, &other]).await;
     let upload = send(&learner, &leader, 4, 285).await;
@@ -387,9 +388,10 @@ async fn a_member_that_is_removed_loses_its_request() {
     assert_eq!(cancelled(&received).await, Cancelled::Gone);
 }
 
-/// A leader that removes us cuts its request at once; its streams say why.
+/// A leader that removes the learner aborts its request immediately. The next stream dial reveals
+/// the reason.
 #[tokio::test]
-async fn our_own_removal_is_told_after_a_transfer_that_broke_off() {
+async fn learner_removal_is_reported_after_an_interrupted_transfer() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     leader.await_streams("message", 1).await;
@@ -404,7 +406,7 @@ async fn our_own_removal_is_told_after_a_transfer_that_broke_off() {
 }
 
 #[tokio::test]
-async fn neither_a_held_nor_a_growing_snapshot_keeps_the_transport_from_ending() {
+async fn open_snapshot_requests_do_not_block_shutdown() {
     let (leader, other) = (FakeMember::start(7).await, FakeMember::start(8).await);
     for is_whole in [true, false] {
         let mut learner = Learner::joined(&[&leader, &other]).await;
@@ -423,7 +425,7 @@ async fn neither_a_held_nor_a_growing_snapshot_keeps_the_transport_from_ending()
 }
 
 #[tokio::test]
-async fn its_progress_can_be_watched() {
+async fn transfer_progress_is_reported() {
     let leader = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&leader]).await;
     let transport = learner.transport.clone();
@@ -449,7 +451,7 @@ async fn its_progress_can_be_watched() {
 }
 
 #[tokio::test]
-async fn what_an_earlier_process_left_is_removed() {
+async fn leftover_spool_files_are_removed_at_start() {
     let folder = tempfile::tempdir().unwrap();
     let spool = folder.path().join("spool");
     std::fs::create_dir(&spool).unwrap();

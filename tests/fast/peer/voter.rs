@@ -1,4 +1,4 @@
-//! What members get from a process that has no learner, and from one that they count as a voter.
+//! Tests of the transport without a learner: before it has joined, and when it counts as a voter.
 
 use etcd_syncer::etcd::pb::raftpb::Message;
 use etcd_syncer::peer::kind::MessageKind;
@@ -11,7 +11,7 @@ use crate::fast::peer::harness::{
 use crate::fast::peer::member::FakeMember;
 use crate::fast::peer::snapshots::{body, database};
 
-/// What was POSTed to a member, as kind, term and index.
+/// The messages POSTed to a member, as type, term and index.
 fn told(member: &FakeMember) -> Vec<(u32, u64, u64)> {
     let seen = member.seen("/raft");
     let posted = seen.iter().filter(|seen| seen.path == "/raft");
@@ -39,7 +39,7 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
     eventually(|| told(&leader) == [(acknowledgement, 4, 9), echo]).await;
 
     let mut upload = learner.upload_by(&leader).await;
-    // The leader may be cut off before it has sent all of it.
+    // The request may be aborted before the whole body is sent.
     let _cut = upload
         .chunk(&body(&leader, 4, 285, &database(100_000)))
         .await;
@@ -49,7 +49,7 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
 }
 
 #[tokio::test]
-async fn one_that_has_not_joined_says_what_every_member_is_asked() {
+async fn passive_instance_serves_version_and_acks_only_as_a_voter() {
     let member = FakeMember::start(7).await;
     let learner = Learner::start(config()).await;
     member.list(&[&member], &learner.url());

@@ -1,8 +1,9 @@
-//! Learner, pipeline and checkpoint between simulated voters and the fake standby, in virtual time.
+//! Deterministic simulation of the learner, pipeline and checkpoint between simulated voters and
+//! the fake standby, in virtual time. This directory also contains the voters and the invariants.
 //!
-//! A seed draws requests, elections, partitions, lost and late messages, lost answers of the standby
-//! and crashes of the syncer. The voters never cut their logs: snapshots are in `crash/`.
-//! `ETCD_SYNCER_TEST_SCHEDULES` plays more seeds.
+//! Each seed generates requests, elections, partitions, lost and delayed messages, lost responses
+//! from the standby, and crashes of etcd-syncer. The voters never compact their logs; the crash
+//! tests cover snapshots. Set `ETCD_SYNCER_TEST_SCHEDULES` to run more seeds.
 
 mod verdict;
 mod voters;
@@ -28,7 +29,8 @@ use super::requests::{add_role, delete, grant, if_greater, log, put, put_all, re
 const SCHEDULES: u64 = 100;
 const TICK: Duration = Duration::from_millis(100);
 const REQUESTS: usize = 40;
-/// After the last request the network is healed, and the standby has so long to catch up.
+/// After the last request the network is healed, and the standby must catch up within this many
+/// ticks.
 const CALM_TICKS_MAX: u32 = 1_000;
 
 struct Simulation {
@@ -59,7 +61,7 @@ fn request(rng: &mut Rng, number: usize) -> InternalRaftRequest {
 
 impl Simulation {
     fn draw(seed: u64) -> (Self, Way) {
-        // For the program's own draws, such as its pauses between attempts.
+        // Also seed etcd-syncer's own randomness, such as retry jitter.
         fastrand::seed(seed);
         let mut rng = Rng::with_seed(seed);
         let faults = (0..rng.u8(..6)).map(|_| (rng.usize(..30), rng.choice(EVENTS).unwrap()));
@@ -102,7 +104,7 @@ impl Simulation {
         }
     }
 
-    /// One syncer process, from the stored checkpoint until the standby has everything.
+    /// Runs one instance from the stored checkpoint until the standby has caught up.
     async fn run_process(&mut self, way: &Way) {
         let mut process = Process::begin(way.clone(), self.setup).await;
         let (seed, checkpoint) = (self.seed, process.checkpoint());
@@ -152,7 +154,7 @@ impl Simulation {
         }
     }
 
-    /// Returns the number of crashes.
+    /// Restarts the instance after each crash until it finishes. Returns the number of crashes.
     async fn run(&mut self, standby: &Way) -> u64 {
         let mut crashes = 0;
         loop {
@@ -171,7 +173,7 @@ impl Simulation {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_standby_holds_only_committed_states_and_catches_up() {
+async fn standby_contains_only_committed_states_and_catches_up() {
     let schedules = std::env::var("ETCD_SYNCER_TEST_SCHEDULES");
     let schedules = schedules.map_or(SCHEDULES, |count| count.parse().unwrap());
     let (mut crashes, mut terms, mut exact) = (0, 0, 0);

@@ -1,4 +1,4 @@
-//! The properties that hold in every schedule.
+//! The invariants that the simulation checks for every seed.
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer::etcd::pb::raftpb::Message;
@@ -18,7 +18,7 @@ fn stored(way: &Way) -> Result<Checkpoint> {
     )?)
 }
 
-/// The learner acknowledges only entries that the standby holds.
+/// Checks that the learner acknowledges only entries that are durable in the standby.
 pub(super) fn check_answer(answer: &Message, way: &Way) -> Result<()> {
     if !answer.reject && answer.index > 0 {
         let held = stored(way)?.index.0;
@@ -31,8 +31,8 @@ pub(super) fn check_answer(answer: &Message, way: &Way) -> Result<()> {
     Ok(())
 }
 
-/// Holds the standby's history and ledger to the committed log. Returns the number of revisions
-/// that had to be exact.
+/// Compares the standby's history and ledger with the committed log. Returns the number of
+/// revisions that had to match exactly.
 pub(super) async fn check_standby(log: Vec<CommittedEntry>, way: &Way) -> Result<u64> {
     let (primary, last) = (Primary::new(log, &[]), stored(way)?);
     let moments = way.keys.state().moments.take().context("no history")?;
@@ -83,7 +83,7 @@ fn has_content(moment: &Moment, primary: &After) -> bool {
     found.filter(|(key, _)| !ours.contains(key)).eq(wanted)
 }
 
-/// Without digests, which each stream makes with a key of its own.
+/// The comparable part of the ledger. Omits digests, because each stream has its own digest key.
 fn ledger(state: &PrimaryState) -> impl PartialEq + std::fmt::Debug {
     let keys = state.keys().map(|(key, meta)| {
         (

@@ -1,4 +1,5 @@
-//! Three raft voters, and a network that loses, repeats, delays and partitions their messages.
+//! The simulation's primary: three raft voters, and a network that drops, duplicates, delays and
+//! partitions their messages.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use raft::{CAMPAIGN_TRANSFER, Config, RawNode, StateRole};
 use crate::fast::crash::process::MEMBER;
 
 const VOTERS: [u64; 3] = [1, 2, 3];
-/// Each waits for its answer, so uncommitted entries alone never fill the learner's memory.
+/// Each client waits for its response, so uncommitted entries alone never fill the learner's
+/// buffer.
 const CLIENTS: u64 = 4;
 const ALL: [u64; 4] = [1, 2, 3, MEMBER.0];
 
@@ -23,11 +25,11 @@ pub(super) struct Voters {
     nodes: Vec<RawNode<MemStorage>>,
     rng: Rng,
     tick: u32,
-    /// With the tick at which each arrives.
+    /// Messages in flight, each with its arrival tick.
     under_way: Vec<(u32, Message)>,
-    /// Sender and receiver.
+    /// Partitioned pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
-    /// Percent of the messages that are lost. As many are repeated, and as many are late.
+    /// The percentage of messages that are dropped. The same share is duplicated, and delayed.
     noise: u8,
     pub(super) committed: Vec<CommittedEntry>,
 }
@@ -44,7 +46,8 @@ impl Voters {
                 id,
                 heartbeat_tick: 2,
                 pre_vote: true,
-                // A range of one value: raft-rs draws from it without a seed.
+                // A range of one value, because raft-rs picks the timeout with an unseeded
+                // generator.
                 election_tick: timeout,
                 max_election_tick: timeout + 1,
                 max_size_per_msg: [1, 120][rng.usize(..2)],
@@ -65,14 +68,14 @@ impl Voters {
         }
     }
 
-    /// Draws this tick's fault, if it has one.
+    /// Randomly injects a fault for this tick.
     pub(super) fn disturb(&mut self) {
         let voter = self.rng.usize(..VOTERS.len());
         match self.rng.u8(..24) {
             0 | 1 if self.nodes[voter].raft.state != StateRole::Leader => {
                 self.nodes[voter].raft.campaign(CAMPAIGN_TRANSFER)
             }
-            // A leader then shows the learner entries that are never committed.
+            // An isolated leader sends the learner entries that are never committed.
             2 | 3 => self.cut.extend(VOTERS.map(|other| (VOTERS[voter], other))),
             4 | 5 => self
                 .cut
@@ -87,7 +90,8 @@ impl Voters {
         self.noise = 0;
     }
 
-    /// Hands the next request to any voter that believes it leads, and has a client free.
+    /// Proposes the next request at a random voter that considers itself leader and has an idle
+    /// client.
     pub(super) fn propose(&mut self, requests: &mut impl Iterator<Item = CommittedEntry>) {
         let accepts = |node: &&mut RawNode<_>| {
             let log = &node.raft.raft_log;
@@ -103,7 +107,7 @@ impl Voters {
         }
     }
 
-    /// True if the latest leader knows that the learner holds its whole log.
+    /// Whether the latest leader's match index for the learner is at the end of its log.
     pub(super) fn is_settled(&self) -> bool {
         let rafts = self.nodes.iter().map(|node| &node.raft);
         let leaders = rafts.filter(|raft| raft.state == StateRole::Leader);
@@ -112,7 +116,7 @@ impl Voters {
         })
     }
 
-    /// Takes a message of the learner.
+    /// Sends a message from the learner.
     pub(super) fn answer(&mut self, answer: &raftpb::Message) {
         self.send(Message {
             msg_type: MessageType::from_i32(answer.r#type.cast_signed()).unwrap(),
@@ -127,7 +131,7 @@ impl Voters {
         });
     }
 
-    /// Lets one tick pass. Returns the messages that reach the learner.
+    /// Advances one tick. Returns the messages that reach the learner.
     pub(super) fn tick(&mut self) -> Vec<raftpb::Message> {
         self.tick += 1;
         let mut received = Vec::new();

@@ -1,4 +1,5 @@
-//! A learner of a real primary, without a standby: what is delivered counts as durable.
+//! Harness that joins a real primary as a learner, without a standby. Delivered entries count as
+//! durable immediately.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,11 +18,11 @@ use tokio_util::sync::CancellationToken;
 use crate::fast::peer::running::{Delivered, Running};
 use crate::harness::{Cluster, Version, eventually, free_port, http_get};
 
-/// Longest wait for anything that must come.
+/// The timeout for anything that is expected to happen.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
-/// Puts this many keys of this name, one entry for each, from several clients at a time. What is
-/// not answered is put again, so that there may be more entries.
+/// Puts `count` keys under the prefix `name` from concurrent clients, one entry per key. Failed
+/// puts are retried, so there may be more entries.
 pub(crate) async fn put(primary: &Cluster, name: &str, count: usize) -> Result<()> {
     const CLIENTS: usize = 32;
     let client = primary.client().await?;
@@ -42,7 +43,7 @@ pub(crate) async fn put(primary: &Cluster, name: &str, count: usize) -> Result<(
     Ok(())
 }
 
-/// The sum of a member's metrics that begin like this.
+/// The sum of a member's metrics whose names have this prefix.
 pub(crate) async fn metric(primary: &Cluster, member: usize, name: &str) -> Result<f64> {
     let address = primary.client_endpoints()[member].replace("http://", "");
     let metrics = http_get(&address, "/metrics").await?.body;
@@ -52,7 +53,7 @@ pub(crate) async fn metric(primary: &Cluster, member: usize, name: &str) -> Resu
         .sum())
 }
 
-/// Snapshots that a member has begun to send us.
+/// The number of snapshots that a member has started to send.
 pub(crate) async fn snapshots_begun(primary: &Cluster, member: usize) -> Result<f64> {
     let mut sum = 0.0;
     for name in [
@@ -67,7 +68,7 @@ pub(crate) async fn snapshots_begun(primary: &Cluster, member: usize) -> Result<
 
 pub(crate) type Inbox = mpsc::Receiver<Inbound>;
 
-/// We, as a member of a real primary.
+/// A transport that has joined a real primary.
 pub(crate) struct Us {
     pub(crate) transport: Transport,
     pub(crate) found: Enrollment,
@@ -78,14 +79,14 @@ pub(crate) struct Us {
 }
 
 impl Us {
-    /// Joins the primary as a new learner.
+    /// Adds a new learner to the primary, and joins as that learner.
     pub(crate) async fn join(primary: &Cluster, config: TransportConfig) -> Result<(Self, Inbox)> {
         let url = format!("http://127.0.0.1:{}", free_port()?);
         primary.add_learner(&url).await?;
         Self::come_back(primary, config, &url).await
     }
 
-    /// Joins as the learner that the primary has under this URL.
+    /// Joins as the existing learner with this URL.
     pub(crate) async fn come_back(
         primary: &Cluster,
         mut config: TransportConfig,
@@ -130,7 +131,7 @@ impl Us {
         self.folder.path().join("spool")
     }
 
-    /// Learns from here on.
+    /// Starts a learner task that resumes at `from`.
     pub(crate) fn learn(&self, from: Cut, inbox: Inbox) -> Learning {
         let peer = (inbox, self.transport.clone());
         Learning {
@@ -141,7 +142,7 @@ impl Us {
         }
     }
 
-    /// Ends as a process ends that is told to.
+    /// Shuts the transport down gracefully.
     pub(crate) async fn leave(self) -> Result<()> {
         self.ended.cancel();
         timeout(SOON, self.run).await.context("it ends")??;
@@ -149,19 +150,19 @@ impl Us {
     }
 }
 
-/// A learner whose deliveries are looked at.
+/// A learner task whose deliveries the test checks.
 pub(crate) struct Learning {
     pub(crate) running: Running,
-    /// Came in place of entries.
+    /// A snapshot that was delivered instead of entries.
     snapshot: Option<Delivered>,
-    /// Where a node would be cut that holds all that was delivered.
+    /// The position of the last delivery, from which a new learner can resume.
     pub(crate) last: Cut,
-    /// Names of the keys put by the entries, as [`put`] makes them.
+    /// The keys that the delivered entries wrote through [`put`].
     pub(crate) put: Vec<String>,
 }
 
 impl Learning {
-    /// Takes entries, each in its order, up to this index, and says that they are durable.
+    /// Receives entries up to this index, checks their order, and reports them as durable.
     pub(crate) async fn follow_to(&mut self, index: u64) -> Result<()> {
         let deadline = Instant::now() + SOON;
         while self.last.index.0 < index {
@@ -203,7 +204,7 @@ impl Learning {
         Ok(())
     }
 
-    /// The snapshot that comes in place of entries.
+    /// Waits for a snapshot to be delivered.
     pub(crate) async fn snapshot(&mut self) -> Result<Delivered> {
         if self.snapshot.is_none() {
             let entries = self.follow_to(u64::MAX).await;
@@ -213,14 +214,14 @@ impl Learning {
         self.snapshot.take().context("no snapshot")
     }
 
-    /// Goes on from a snapshot as if it was installed.
+    /// Resumes after a snapshot as if it had been installed.
     pub(crate) fn go_on_from(&mut self, snapshot: Delivered) {
         self.last = snapshot.at;
         self.running.durable.send_replace(self.last.index);
         snapshot.installed.tell();
     }
 
-    /// Ends it.
+    /// Stops the learner, and returns its position.
     pub(crate) async fn stop(mut self) -> Result<Cut> {
         self.running.stop.cancel();
         let end = timeout(SOON, &mut self.running.end).await;
@@ -231,7 +232,7 @@ impl Learning {
     }
 }
 
-/// The key of [`put`] in an entry, if there is one.
+/// Extracts the key written by [`put`] from an entry, if any.
 fn key_in(data: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(data);
     let name = ["early/", "held/", "late/", "more/"]
@@ -241,7 +242,7 @@ fn key_in(data: &[u8]) -> Option<String> {
     Some(name[..end.unwrap_or(name.len())].to_owned())
 }
 
-/// Where a node begins that follows the log from its beginning.
+/// The position before the cluster's first entry.
 pub(crate) fn beginning() -> Cut {
     Cut {
         members: ConfState::default(),
@@ -249,7 +250,7 @@ pub(crate) fn beginning() -> Cut {
     }
 }
 
-/// What etcd's own tool says of a database: its revision and its number of keys.
+/// The revision and key count of a database, according to etcd's `snapshot status`.
 pub(crate) async fn judge(version: Version, database: &Path) -> Result<(i64, u64)> {
     let binaries = version.binaries()?;
     let tool = binaries.etcdutl.unwrap_or(binaries.etcdctl);
@@ -272,7 +273,7 @@ pub(crate) async fn judge(version: Version, database: &Path) -> Result<(i64, u64
     Ok((revision, keys))
 }
 
-/// The first pages of a bbolt file: both are meta pages, and the file is whole pages long.
+/// Asserts that the file starts with two bbolt meta pages and is a whole number of pages long.
 pub(crate) fn assert_bbolt(database: &Path) {
     let bytes = std::fs::read(database).unwrap();
     let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());

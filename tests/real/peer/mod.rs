@@ -1,4 +1,5 @@
-//! A learner of a real primary, without a standby.
+//! Tests of the transport and the learner against a real primary, without a standby. This directory
+//! contains their harness, and tests of resuming and of snapshots.
 
 mod member;
 mod resume;

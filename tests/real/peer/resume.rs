@@ -1,5 +1,5 @@
-//! A learner that stops and comes back as a node that is cut where it was: the primary goes on
-//! from there, also when another process leads it by then.
+//! A learner that restarts at its previous position resumes from the log without a snapshot, even
+//! if the leader has restarted meanwhile.
 
 use anyhow::{Result, ensure};
 use etcd_syncer::peer::TransportConfig;
@@ -9,7 +9,7 @@ use crate::harness::{Cluster, Version, on};
 
 async fn goes_on_from_a_cut(version: Version) -> Result<()> {
     let mut primary = Cluster::builder(version).no_fsync().start().await?;
-    // From 3.6 on a log loses its first entry soon: we are there before.
+    // Join early: from etcd 3.6 on, the first entry is compacted after about 100 entries.
     let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
     let mut learning = us.learn(beginning(), inbox);
     let first = primary.status(0).await?.raft_index();
@@ -42,6 +42,6 @@ async fn goes_on_from_a_cut(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_goes_on_where_it_was() -> Result<()> {
+async fn restarted_learner_resumes_without_a_snapshot() -> Result<()> {
     on(&[Version::V3_6], goes_on_from_a_cut).await
 }

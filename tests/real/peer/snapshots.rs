@@ -1,4 +1,5 @@
-//! Snapshots of real leaders: received, held while the primary is written, gone on from.
+//! Tests with snapshots from real leaders: receiving one, holding its request during writes to the
+//! primary, and resuming from it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use etcd_syncer::peer::snapshot::TransferPhase;
 use super::member::{SOON, Us, assert_bbolt, beginning, judge, put, snapshots_begun};
 use crate::harness::{Cluster, ClusterBuilder, Version, eventually, on};
 
-/// A primary that keeps next to no log, as far as its release lets itself be told so.
+/// A primary that retains as little log as its etcd version allows.
 fn forgetful(version: Version) -> ClusterBuilder {
     let builder = Cluster::builder(version).no_fsync().snapshot_count(100);
     match version {
@@ -20,7 +21,7 @@ fn forgetful(version: Version) -> ClusterBuilder {
     }
 }
 
-/// Enough entries for its log to be cut.
+/// Enough entries to make that primary compact its log.
 fn forgotten(version: Version) -> usize {
     match version {
         Version::V3_4 => 5500,
@@ -28,7 +29,7 @@ fn forgotten(version: Version) -> usize {
     }
 }
 
-/// From an empty learner to one that follows, over a snapshot that takes ten seconds to install.
+/// An empty learner receives a snapshot, takes ten seconds to install it, and then follows the log.
 async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     let mut primary = forgetful(version).start().await?;
     put(&primary, "early", forgotten(version)).await?;
@@ -55,7 +56,7 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     ensure!(shown.bytes == snapshot.database.bytes(), "{shown:?}");
     ensure!(matches!(shown.phase, TransferPhase::Held), "{shown:?}");
 
-    // Far more than the log keeps, while nobody answers.
+    // Write far more entries than the log normally retains, while the request is held.
     for _ in 0..10 {
         put(&primary, "held", 300).await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -67,7 +68,7 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
     put(&primary, "late", 500).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
-    // The held ones were written ten times over.
+    // The keys under `held` were written ten times each.
     let puts = i64::try_from(learning.put.len())?;
     ensure!(puts >= 10 * 300 + 500, "{puts} puts after {index}");
     let now = primary.client().await?.get("early/0", None).await?;
@@ -77,7 +78,7 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
         "{revision} + {puts} puts, not {now}"
     );
 
-    // All is well on the leader's side, and it stays so.
+    // The leader is healthy, and sends no further snapshot.
     let all = primary.status(0).await?.raft_index();
     learning.follow_to(all).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -96,12 +97,12 @@ async fn receives_holds_and_goes_on(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_is_held_and_gone_on_from() -> Result<()> {
+async fn learner_resumes_from_a_snapshot_held_during_writes() -> Result<()> {
     on(&[Version::V3_5], receives_holds_and_goes_on).await
 }
 
-/// Rule H13 with real leaders: as long as the disk is full, few snapshots are sent, and fewer and
-/// fewer; once there is room, one is all it takes.
+/// Rule H13 with a real leader: while the spool is unusable, snapshots are sent at growing
+/// intervals. Once the spool works, one more snapshot is enough.
 async fn sends_few_that_fail(version: Version) -> Result<()> {
     let primary = forgetful(version).start().await?;
     put(&primary, "early", forgotten(version)).await?;
@@ -122,7 +123,7 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
     .await?;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let sent = snapshots_begun(&primary, 0).await?;
-    // At 0 and 4 seconds; the next one at 12.
+    // Expected at 0 and 4 seconds; the next at 12.
     ensure!((2.0..=3.0).contains(&sent), "{sent} snapshots");
     std::fs::remove_file(&spool)?;
     let snapshot = learning.snapshot().await?;
@@ -136,12 +137,12 @@ async fn sends_few_that_fail(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h13_a_leader_sends_few_snapshots_that_fail() -> Result<()> {
+async fn h13_failing_snapshots_are_resent_with_backoff() -> Result<()> {
     on(&[Version::V3_4], sends_few_that_fail).await
 }
 
-/// The leadership moves while a snapshot is installed: the old leader is let go at once, and we go
-/// on from the snapshot, or from the new leader's.
+/// Leadership moves during an installation. The old leader's request is aborted immediately, and
+/// the learner resumes from that snapshot or from the new leader's.
 async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
     let mut primary = forgetful(version).members(3).start().await?;
     put(&primary, "early", forgotten(version)).await?;
@@ -162,7 +163,7 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
         Ok(())
     })
     .await?;
-    // Each leader has cut its log on its own: what we hold may or may not be enough.
+    // Each member compacts its log independently, so the first snapshot may or may not be enough.
     put(&primary, "held", 1000).await?;
     let mut snapshots = 1;
     loop {
@@ -183,14 +184,14 @@ async fn goes_on_behind_another_leader(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_of_the_leadership_ends_a_held_request() -> Result<()> {
+async fn leadership_transfer_cancels_a_held_snapshot_request() -> Result<()> {
     on(&[Version::V3_7], goes_on_behind_another_leader).await
 }
 
-/// A leader that dies while we install comes back, finds us behind, and needs no second snapshot
-/// if its log still reaches back to the first.
+/// A leader that is killed during the installation and restarted needs no second snapshot if its
+/// log still reaches back to the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_killed_meanwhile_is_gone_on_with() -> Result<()> {
+async fn leader_restart_during_installation_needs_no_second_snapshot() -> Result<()> {
     let mut primary = forgetful(Version::V3_6).start().await?;
     put(&primary, "early", 3000).await?;
     let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
@@ -211,12 +212,12 @@ async fn a_leader_that_is_killed_meanwhile_is_gone_on_with() -> Result<()> {
     us.leave().await
 }
 
-/// The request and the streams of a leader break while we install. It sends the next snapshot, is
-/// told that we have the first, and goes on from there with its log.
+/// The leader's request and streams break during the installation. When it sends another snapshot,
+/// the learner acknowledges the first, and the leader continues from its log.
 async fn is_told_late(version: Version) -> Result<()> {
     let primary = forgetful(version).start().await?;
     put(&primary, "early", forgotten(version)).await?;
-    // Less than the time between two link heartbeats.
+    // Shorter than the interval between link heartbeats.
     let silence = Duration::from_secs(1);
     let config = TransportConfig {
         silence,
@@ -251,13 +252,14 @@ async fn is_told_late(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_told_late_sends_no_second_snapshot() -> Result<()> {
+async fn late_ack_avoids_a_second_snapshot_transfer() -> Result<()> {
     on(&[Version::V3_5], is_told_late).await
 }
 
-/// Removed while a snapshot is held: the leader cuts its request, and we hear why.
+/// If the learner is removed while a snapshot is held, the leader aborts the request and the
+/// learner reports the removal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_meanwhile_is_heard() -> Result<()> {
+async fn removal_during_installation_is_reported() -> Result<()> {
     let mut primary = forgetful(Version::V3_6).start().await?;
     put(&primary, "early", 1000).await?;
     let (us, inbox) = Us::join(&primary, TransportConfig::default()).await?;
