@@ -1,6 +1,7 @@
-//! The first copy of a primary that holds keys already and whose log is cut: the usual first contact.
+//! The benchmark's "copy" part: the initial copy of a primary that already has keys and a compacted
+//! raft log, as is usual at first contact.
 //!
-//! The time of each tool runs from its start to the moment when the standby has every key.
+//! Each tool is timed from its start until the standby has every key.
 
 use std::time::{Duration, Instant};
 
@@ -13,14 +14,11 @@ use crate::setup::{Log, Setup};
 use crate::tool::{Kind, Tool};
 
 const PREFIX: &str = "copy/";
-/// The last key in the keyspace's order.
+/// Sorts after all other keys.
 const LAST: &str = "copy/end";
 const COPIED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Fills a primary, and has each tool copy it.
-///
-/// # Errors
-/// If something does not start or ends.
+/// Fills a primary, and lets each tool copy it in turn.
 pub(crate) async fn run(setup: &Setup) -> Result<Vec<Copy>> {
     let primary = setup.primary(Log::Cut).start().await?;
     fill(setup, &primary).await?;
@@ -37,7 +35,7 @@ async fn copy(setup: &Setup, kind: Kind, primary: &Cluster) -> Result<Copy> {
     let mut tool = Tool::start(kind, setup, primary, &standby).await?;
     let copy = measure(setup, kind, &mut tool, &standby, started).await?;
     drop(tool);
-    // The next tool has the primary to itself.
+    // Remove the learner, so that it does not affect the next tool.
     for member in primary.member_list().await? {
         if member.is_learner() {
             primary.client().await?.member_remove(member.id()).await?;
@@ -58,7 +56,7 @@ async fn fill(setup: &Setup, primary: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the last key, and then until all are there.
+/// Waits for the last key, and then until all keys have arrived.
 async fn measure(
     setup: &Setup,
     kind: Kind,

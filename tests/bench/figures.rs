@@ -1,4 +1,4 @@
-//! All that was measured, as it goes into the JSON file.
+//! The benchmark's results, in the form that is written to the JSON file.
 
 use serde::Serialize;
 
@@ -27,11 +27,11 @@ pub(crate) struct Conditions {
     pub(crate) syncer_args: Vec<String>,
 }
 
-/// The first copy by one tool, from its start on.
+/// One tool's initial copy, measured from its start.
 #[derive(Debug, Serialize)]
 pub(crate) struct Copy {
     pub(crate) tool: Kind,
-    /// False if the time was up before the last key.
+    /// False if the time limit passed before the last key arrived.
     pub(crate) complete: bool,
     pub(crate) keys: u64,
     pub(crate) seconds: f64,
@@ -39,32 +39,33 @@ pub(crate) struct Copy {
     pub(crate) usage: Usage,
 }
 
-/// One mode under one load.
+/// The results of one mode under one load.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Follow {
     pub(crate) load: Load,
     pub(crate) tool: Kind,
     pub(crate) primary_writes_per_second: f64,
-    /// The writes that the standby had when the load ended, over the load's time.
+    /// The writes that had reached the standby when the load ended, divided by the load's duration.
     pub(crate) standby_writes_per_second: f64,
-    /// Of writes during the load.
+    /// The lag of writes during the load.
     pub(crate) lag: Lag,
-    /// None for a mode that does not keep the primary's revisions.
+    /// `None` for a mode that does not preserve the primary's revisions.
     pub(crate) is_merged: Option<bool>,
-    /// Of the tool, until it has caught up, for each write that it copied.
+    /// The tool's CPU time until it had caught up, per replicated write.
     pub(crate) cpu_microseconds_per_write: f64,
     pub(crate) peak_rss_bytes: u64,
 }
 
-/// With ordered writes, and a standby of one member.
+/// Recovery results, with ordered writes and a single-member standby.
 #[derive(Debug, Serialize)]
 pub(crate) struct Recover {
     pub(crate) replayed_revisions_per_second: f64,
-    /// Of ordinary clients on the same standby.
+    /// The write rate of ordinary clients on the same standby, for comparison.
     pub(crate) client_writes_per_second: f64,
-    /// The writes during the outage, and how long `promote` took to open the standby after it.
+    /// The number of writes during the outage. The next field is how long `promote` then took until
+    /// the standby accepted clients.
     pub(crate) outage_writes: u64,
     pub(crate) promotion_after_outage_seconds: f64,
-    /// The whole command, for a standby that is in sync and has 1,000 keys.
+    /// The duration of the whole command, for a standby that is in sync and has 1,000 keys.
     pub(crate) small_promotion_seconds: f64,
 }

@@ -1,4 +1,5 @@
-//! One mode follows one load.
+//! The benchmark's "follow" part: measures the throughput, lag and CPU cost of one mode under one
+//! continuous load.
 
 use std::time::Duration;
 
@@ -15,12 +16,13 @@ use crate::tool::{Kind, Tool};
 pub(crate) const RATE: u32 = 2_000;
 
 const PREFIX: &str = "load/";
-/// Put before the load, to know that the tool runs, and after it, to know that it has caught up.
+/// Marker keys: the first shows that the tool is replicating before the load starts, and the last
+/// that it has caught up afterwards.
 const FIRST: &str = "probe/first";
 const LAST: &str = "probe/last";
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(15);
-/// Between the first replicated key and the load.
+/// The pause between the first replicated key and the start of the load.
 const REST: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]

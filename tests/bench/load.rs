@@ -1,4 +1,5 @@
-//! Writers of new keys.
+//! The benchmark's load generator: concurrent writers of new keys, and helpers that wait for those
+//! keys in the standby.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,10 +11,10 @@ use tokio::task::JoinSet;
 
 use crate::harness::connect;
 
-/// Connections that the writers share.
+/// The number of connections that the writers share.
 const CONNECTIONS: usize = 8;
 
-/// What was written.
+/// The result of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Written {
     pub(crate) keys: u64,
@@ -26,38 +27,35 @@ impl Written {
     }
 }
 
-/// Rate of a count.
 pub(crate) fn per_second(count: u64, took: Duration) -> f64 {
     number(count) / took.as_secs_f64().max(1e-9)
 }
 
-/// A count to calculate with; none here comes near the limit.
+/// Converts a count to `f64`. Saturates at `u32::MAX`, which no count here approaches.
 pub(crate) fn number(count: u64) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// When writers are done.
+/// When the writers stop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// After so many keys.
+    /// After this many keys.
     Keys(u64),
-    /// After so much time.
+    /// After this time at full speed.
     Time(Duration),
-    /// After the keys of so much time at so many a second.
+    /// After writing the keys for this duration at this rate per second.
     Paced(Duration, u32),
 }
 
-/// Random bytes, so that nothing can be compressed away.
+/// Random bytes, so that compression cannot help.
 pub(crate) fn value(bytes: usize) -> Vec<u8> {
     std::iter::repeat_with(|| fastrand::u8(..))
         .take(bytes)
         .collect()
 }
 
-/// `writers` put `<prefix><number>`, each number once, each waiting for its answer.
-///
-/// # Errors
-/// If a put fails.
+/// Runs `writers` concurrent writers that put `<prefix><number>`, each number once. Each writer
+/// waits for its response before the next put.
 pub(crate) async fn write(
     endpoints: &[String],
     prefix: &'static str,
@@ -68,7 +66,7 @@ pub(crate) async fn write(
     let mut connections = Vec::new();
     for i in 0..CONNECTIONS.min(writers) {
         let client = connect(&[&endpoints[i % endpoints.len()]]).await?;
-        // Connected before the clock starts.
+        // Connect before the clock starts.
         client.kv_client().get("any", None).await?;
         connections.push(client);
     }
@@ -133,10 +131,7 @@ impl Writer {
     }
 }
 
-/// How many keys with this prefix there are.
-///
-/// # Errors
-/// If they can't be counted.
+/// Counts the keys with this prefix.
 pub(crate) async fn count(client: &Client, prefix: &str) -> Result<u64> {
     let options = GetOptions::new().with_prefix().with_count_only();
     let answer = client.kv_client().get(prefix, Some(options)).await;
@@ -144,10 +139,7 @@ pub(crate) async fn count(client: &Client, prefix: &str) -> Result<u64> {
     Ok(u64::try_from(count)?)
 }
 
-/// Waits until a key is there, and tells how long that took; none at the deadline.
-///
-/// # Errors
-/// If it can't be read.
+/// Waits until a key exists. Returns how long that took, or `None` at the deadline.
 pub(crate) async fn wait_for(
     client: &Client,
     key: &str,

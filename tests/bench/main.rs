@@ -1,13 +1,13 @@
-//! `make bench`: etcd-syncer in each mode and `etcdctl make-mirror`, side by side in one run.
+//! `make bench`: compares each mode of etcd-syncer with `etcdctl make-mirror` in one run.
 //!
-//! 1. **Copy.** Each tool in turn copies a filled primary, whose log is compacted, into an empty
-//!    standby.
-//! 2. **Follow.** Each mode follows two loads, each time between new clusters. Every put is a new
-//!    key, so no tool can save work by skipping overwritten values.
-//! 3. **Recover.** The exact replay of a backlog beside 64 ordinary clients of the same standby,
-//!    and the time that a promotion takes.
+//! 1. **Copy** (`copy`). Each tool in turn copies a filled primary, whose log is compacted, into an
+//!    empty standby.
+//! 2. **Follow** (`follow`). Each mode replicates two loads, each between new clusters. Every put
+//!    is a new key, so no tool can save work by skipping overwritten values.
+//! 3. **Recover** (`recover`). The exact replay of a backlog, compared with 64 ordinary clients of
+//!    the same standby, and the duration of a promotion.
 //!
-//! Primary, standby, tool and writers share the processors of one machine.
+//! The primary, the standby, the tool and the writers share one machine's CPUs.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "for a person")]
 
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Progress goes to stderr, figures to stdout.
+/// Prints progress to stderr and results to stdout.
 async fn run(args: &Args) -> Result<()> {
     let setup = Setup::new(args).await?;
     let (mut copy, mut follow, mut recover) = (Vec::new(), Vec::new(), None);

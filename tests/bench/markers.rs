@@ -1,5 +1,5 @@
-//! The lag that a client sees: from the primary's answer to a put until a watcher of the standby has
-//! the event.
+//! Measures the lag that a client sees, using marker keys: from the primary's response to a put
+//! until a watcher on the standby receives the event.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ const PREFIX: &str = "marker/";
 /// Time between two markers.
 const PERIOD: Duration = Duration::from_millis(20);
 
-/// Figures of the markers put during a load.
+/// The lag of the markers that were put during a load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Lag {
     pub(crate) p50_seconds: f64,
     pub(crate) p99_seconds: f64,
     pub(crate) max_seconds: f64,
     pub(crate) markers: usize,
-    /// Those that had not arrived when the wait was given up. They count as having taken all that
-    /// time, so with any of them the figures above are too low.
+    /// Markers that had not arrived when the measurement ended. They count as arriving at that
+    /// moment, so if there are any, the lag is underestimated.
     pub(crate) missing: usize,
 }
 
-/// Markers on their way.
+/// A running measurement.
 #[derive(Debug)]
 pub(crate) struct Markers {
     stop: Arc<AtomicBool>,
@@ -37,10 +37,7 @@ pub(crate) struct Markers {
 }
 
 impl Markers {
-    /// Puts markers into the primary from now on and watches for them in the standby.
-    ///
-    /// # Errors
-    /// If the standby can't be watched.
+    /// Starts putting markers into the primary and watching for them in the standby.
     pub(crate) async fn start(primary: Client, mut standby: Client) -> Result<Self> {
         let options = WatchOptions::new().with_prefix();
         let watch = standby.watch(PREFIX, Some(options)).await;
@@ -75,15 +72,12 @@ impl Markers {
         })
     }
 
-    /// No more markers.
+    /// Stops putting markers, but keeps watching.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// The figures; whatever has not arrived by now is missing.
-    ///
-    /// # Errors
-    /// If a marker could not be put, or the watch ended.
+    /// Ends the measurement. Markers that have not arrived by now count as missing.
     pub(crate) async fn end(mut self) -> Result<Lag> {
         self.stop();
         let put = (&mut self.putting.0)
@@ -116,7 +110,7 @@ impl Markers {
     }
 }
 
-/// A task that ends with whoever waits for it.
+/// A task that is aborted on drop.
 #[derive(Debug)]
 struct Task<T>(JoinHandle<Result<T>>);
 

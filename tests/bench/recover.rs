@@ -1,4 +1,5 @@
-//! Backlogs and promotions, with ordered writes.
+//! The benchmark's "recover" part: the replay of a backlog and the duration of promotions, with
+//! ordered writes.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +43,8 @@ async fn stop(syncer: &mut Syncer) -> Result<()> {
     syncer.wait_exit(WITHIN).await.map(drop)
 }
 
-/// Revisions per second from the first replayed key to the last, and the rate of ordinary clients.
+/// Returns the replay rate in revisions per second, from the first replayed key to the last, and
+/// the write rate of ordinary clients.
 async fn replay(setup: &Setup) -> Result<(f64, f64)> {
     let (primary, standby, mut syncer) = Box::pin(in_sync(setup, Log::Whole)).await?;
     stop(&mut syncer).await?;

@@ -1,4 +1,4 @@
-//! The figures as Markdown tables.
+//! Formats the benchmark's results as Markdown tables.
 
 use crate::figures::{Conditions, Copy, Figures, Follow, Recover};
 use crate::follow::{Load, RATE};

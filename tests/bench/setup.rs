@@ -1,4 +1,4 @@
-//! What all phases share.
+//! The settings and clusters that all parts of the benchmark share.
 
 use std::time::Duration;
 
@@ -10,17 +10,17 @@ use crate::harness::{Binaries, Cluster, ClusterBuilder, Login, Version, seed};
 use crate::load::{self, Until, Written};
 use crate::tool::Kind;
 
-/// More entries than any phase makes.
+/// More entries than any part writes.
 const LOG_ENTRIES: u64 = 100_000_000;
-/// More than a million keys need.
+/// Enough for more than a million keys.
 const QUOTA: [&str; 2] = ["--quota-backend-bytes", "8589934592"];
 
-/// How much of its log a primary keeps.
+/// How much of its raft log a primary retains.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Log {
-    /// All, but from 3.6 on the first entry.
+    /// Everything, except for the first entry from etcd 3.6 on.
     Whole,
-    /// As much as etcd does by default.
+    /// etcd's default.
     Default,
     /// So little that a learner needs a snapshot.
     Cut,
@@ -56,7 +56,8 @@ impl Setup {
         })
     }
 
-    /// A new primary, and a standby of so many members that is seeded from it for etcd-syncer.
+    /// Starts a primary, and a standby with `members` members. The standby is seeded unless the
+    /// tool is make-mirror.
     pub(crate) async fn pair(
         &self,
         kind: Kind,
@@ -87,7 +88,6 @@ impl Setup {
         load::write(&cluster.client_endpoints(), prefix, writers, bytes, until).await
     }
 
-    /// A new primary.
     pub(crate) fn primary(&self, log: Log) -> ClusterBuilder {
         let builder = self.standby().members(self.conditions.primary_members);
         let builder = builder.extra_args(["--strict-reconfig-check=false"]);
@@ -102,7 +102,6 @@ impl Setup {
         }
     }
 
-    /// A new standby.
     pub(crate) fn standby(&self) -> ClusterBuilder {
         let mut builder = Cluster::builder(self.version)
             .log_level("warn")

@@ -1,4 +1,5 @@
-//! What is measured: a mode of etcd-syncer, or make-mirror.
+//! Starts the tool under measurement, a mode of etcd-syncer or `etcdctl make-mirror`, and reads its
+//! resource usage.
 
 use std::process::Command;
 
@@ -56,18 +57,18 @@ pub(crate) fn builder(
     Ok(builder.args(&setup.conditions.syncer_args))
 }
 
-/// A running tool; ends with its drop.
+/// A running tool, which is killed on drop.
 #[derive(Debug)]
 pub(crate) enum Tool {
     Syncer(Box<Syncer>),
     Mirror {
         process: Process,
-        // Dropped after the process that logs into it.
+        // Dropped after the process that writes its log here.
         _folder: tempfile::TempDir,
     },
 }
 
-/// What a tool has used so far.
+/// A tool's resource usage so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Usage {
     pub(crate) cpu_seconds: f64,
@@ -75,10 +76,7 @@ pub(crate) struct Usage {
 }
 
 impl Tool {
-    /// Starts a tool between two clusters, without waiting for anything.
-    ///
-    /// # Errors
-    /// If it can't be started.
+    /// Starts a tool between two clusters, without waiting until it is ready.
     pub(crate) async fn start(
         kind: Kind,
         setup: &Setup,
@@ -107,10 +105,7 @@ impl Tool {
         }
     }
 
-    /// What it has used so far.
-    ///
-    /// # Errors
-    /// If it has ended, with what it said.
+    /// Fails, with the tool's log, if the tool has exited.
     pub(crate) fn usage(&mut self) -> Result<Usage> {
         let (cpu, memory) = match self {
             Self::Syncer(syncer) => {
@@ -132,10 +127,7 @@ impl Tool {
         })
     }
 
-    /// The ends of its log, for when it does not do what it should.
-    ///
-    /// # Errors
-    /// If the log can't be read.
+    /// The tool's log (only an excerpt for make-mirror), for diagnosing failures.
     pub(crate) fn log(&self) -> Result<String> {
         match self {
             Self::Syncer(syncer) => syncer.log(),
@@ -143,7 +135,7 @@ impl Tool {
         }
     }
 
-    /// Whether any revision was merged; none if the standby has revisions of its own.
+    /// Whether any revisions were merged, or `None` if the standby is not aligned.
     pub(crate) async fn is_merged(&self) -> Result<Option<bool>> {
         let Self::Syncer(syncer) = self else {
             return Ok(None);
@@ -159,7 +151,7 @@ fn mirror(
     standby: &Cluster,
     folder: &tempfile::TempDir,
 ) -> Result<Process> {
-    // It takes one destination, as HOST:PORT.
+    // make-mirror accepts a single destination, as HOST:PORT.
     let to = standby.client_address(0)?;
     let mut command = Command::new(&setup.binaries.etcdctl);
     command

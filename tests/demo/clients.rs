@@ -1,4 +1,4 @@
-//! The work that is done on the primary.
+//! The clients that generate load on the demo's primary.
 
 use std::time::{Duration, Instant};
 
@@ -8,22 +8,21 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Workload, connect};
 
-/// Clients that do random mixed work on few keys.
+/// The number of clients that run a random workload on a small set of keys.
 pub(crate) const MIXED: usize = 8;
-/// Clients that put new keys.
+/// The number of clients that put new keys.
 pub(crate) const STEADY: usize = 4;
-/// All of them.
 pub(crate) const CLIENTS: usize = MIXED + STEADY;
 
 const VALUE_BYTES: usize = 200;
-/// After an outage, before the next attempt.
+/// The delay before retrying a failed put.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The clients, which end with whoever waits for them.
+/// The running clients, which are aborted on drop.
 pub(crate) struct Working(JoinSet<Result<u64>>);
 
 impl Working {
-    /// Starts clients that work until so much time has passed.
+    /// Starts clients that run for the duration `until`.
     pub(crate) fn start(endpoints: &[String], until: Duration) -> Self {
         let mut clients = JoinSet::new();
         let until = Instant::now() + until;
@@ -39,10 +38,8 @@ impl Working {
         Self(clients)
     }
 
-    /// Waits for their end; the number of operations that they did.
-    ///
-    /// # Errors
-    /// If the primary refused something that it must not refuse.
+    /// Waits for the clients to finish, and returns their number of operations. Fails if the
+    /// primary rejected a request unexpectedly.
     pub(crate) async fn end(mut self) -> Result<u64> {
         let mut total = 0;
         while let Some(done) = self.0.join_next().await {
@@ -71,7 +68,7 @@ async fn steady(endpoints: Vec<String>, client: usize, until: Instant) -> Result
     let kv = connect(&endpoints).await?;
     let mut done = 0;
     while Instant::now() < until {
-        // Without an answer it may have been done or not; putting it twice does no harm.
+        // A put without a response may have been applied, but repeating it is harmless.
         match put(&kv, &format!("new/{client}/{done:06}")).await {
             Ok(()) => done += 1,
             Err(_) => tokio::time::sleep(PAUSE).await,

@@ -1,4 +1,5 @@
-//! The end of the demo: the primary is lost, the standby promoted, and a client goes on.
+//! The demo's final steps: a failover to the standby, after which a client continues with its key
+//! and lease.
 
 use std::time::Instant;
 
@@ -13,7 +14,7 @@ const BEFORE: &str = "data centre A";
 const AFTER: &str = "data centre B";
 const LEASE_SECONDS: i64 = 3600;
 
-/// A service that has registered itself under a lease.
+/// A service that has registered a key under a lease.
 pub(crate) struct Service {
     lease: i64,
 }
@@ -31,7 +32,7 @@ impl Service {
         Ok(Self { lease })
     }
 
-    /// Fails unless the standby has the service's key and lease, and takes its write.
+    /// Checks that the standby has the service's key and lease, and accepts its write.
     pub(crate) async fn go_on(&self, screen: &mut Screen, standby: &Cluster) -> Result<()> {
         screen.say("\n7. The service connects to the standby and goes on.");
         let (mut client, lease) = (standby.client().await?, self.lease);

@@ -1,4 +1,4 @@
-//! What the syncer says of itself while the primary is at work.
+//! Polls etcd-syncer's status during the demo, and shows the lag and the write rate live.
 
 use std::time::{Duration, Instant};
 
@@ -8,12 +8,12 @@ use serde_json::Value;
 use crate::harness::Syncer;
 use crate::show::{Screen, thousands};
 
-/// Time between two looks at the status page.
+/// The interval between two polls of the status.
 pub(crate) const PERIOD: Duration = Duration::from_millis(50);
-/// The rate is that of so much time before.
+/// The window over which the write rate is averaged.
 const RATE_OVER: Duration = Duration::from_secs(1);
 
-/// One look at the status page.
+/// One sample of the status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Look {
     pub(crate) lag_entries: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Look {
     pub(crate) largest_batch: u64,
 }
 
-/// Looks again and again, and remembers the worst.
+/// Samples the status repeatedly, and records the maximum lag.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     started: Instant,
@@ -47,10 +47,7 @@ impl Watcher {
         self.started.elapsed()
     }
 
-    /// One look.
-    ///
-    /// # Errors
-    /// If the syncer ended or halted.
+    /// Takes one sample. Fails if etcd-syncer has exited or halted.
     pub(crate) async fn look(&mut self, syncer: &mut Syncer) -> Result<Look> {
         if let Some(status) = syncer.exit_status()? {
             bail!(
@@ -86,7 +83,7 @@ impl Watcher {
         }
     }
 
-    /// Shows the last look if it is time to.
+    /// Shows the latest sample, if the live line is due for an update.
     pub(crate) fn show(&self, screen: &mut Screen) {
         if screen.is_due() {
             screen.live(&format!(

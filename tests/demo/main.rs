@@ -1,9 +1,10 @@
-//! `make demo`: real etcd clusters on this machine, the program between them, work on the primary,
-//! its leader killed in the middle, a comparison of every key, and a promotion of the standby.
+//! `make demo`: starts two real etcd clusters with etcd-syncer between them, runs a load on the
+//! primary, kills its leader midway, compares every key, and promotes the standby. `steps` contains
+//! the sequence.
 //!
-//! Ends with 0 if all keys are equal, with 1 if not or if something failed, and with 130 if
-//! interrupted. Nothing stays behind: what is started is owned by one future, and dropping that
-//! kills the processes and removes their folders.
+//! Exits with 0 if all keys are equal, with 1 if they differ or a step fails, and with 130 if
+//! interrupted. One future owns everything that is started, so dropping it kills the processes and
+//! deletes their directories.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "for a person")]
 

@@ -1,9 +1,9 @@
-//! How things look on the screen.
+//! The demo's terminal output and number formatting.
 
 use std::io::{IsTerminal, Write, stdout};
 use std::time::{Duration, Instant};
 
-/// The screen: steps, and one line that is rewritten if it is a terminal.
+/// Prints permanent lines, and one live line that is updated in place on a terminal.
 #[derive(Debug)]
 pub(crate) struct Screen {
     is_terminal: bool,
@@ -11,7 +11,7 @@ pub(crate) struct Screen {
     shown: Option<Instant>,
 }
 
-/// How often the line is shown: to a person, or to a file.
+/// How often the live line is updated, on a terminal and in a file.
 const TERMINAL_PERIOD: Duration = Duration::from_millis(200);
 const FILE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -24,7 +24,7 @@ impl Screen {
         }
     }
 
-    /// A line that stays, above the live one if there is one.
+    /// Prints a permanent line. The live line reappears below it at its next update.
     pub(crate) fn say(&mut self, text: impl AsRef<str>) {
         if self.is_live {
             print!("\r\x1b[K");
@@ -33,7 +33,7 @@ impl Screen {
         println!("{}", text.as_ref());
     }
 
-    /// Whether it is time for the next state of the live line.
+    /// Whether the live line is due for an update.
     pub(crate) fn is_due(&self) -> bool {
         let period = if self.is_terminal {
             TERMINAL_PERIOD
@@ -43,7 +43,7 @@ impl Screen {
         self.shown.is_none_or(|at| at.elapsed() >= period)
     }
 
-    /// The next state of the live line.
+    /// Updates the live line.
     pub(crate) fn live(&mut self, text: &str) {
         self.shown = Some(Instant::now());
         if !self.is_terminal {
@@ -51,12 +51,12 @@ impl Screen {
             return;
         }
         print!("\r\x1b[K{text}");
-        // A screen that is gone is noticed by the next line that stays.
+        // Ignore errors: the next permanent line detects a closed stdout.
         let _ = stdout().flush();
         self.is_live = true;
     }
 
-    /// Leaves the live line as it is and goes on below it.
+    /// Makes the live line permanent, and continues below it.
     pub(crate) fn keep(&mut self) {
         if self.is_live {
             println!();
@@ -65,7 +65,7 @@ impl Screen {
     }
 }
 
-/// A number with its thousands apart, such as `12,345`.
+/// Formats a number with thousands separators, such as `12,345`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -78,7 +78,7 @@ pub(crate) fn thousands(number: u64) -> String {
     text
 }
 
-/// Seconds with one digit behind the point, such as `1.4 s`.
+/// Formats seconds with one decimal place, such as `1.4 s`.
 pub(crate) fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }

@@ -1,4 +1,4 @@
-//! The demo, step by step.
+//! The demo's steps, from starting the clusters to the failover.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const STREAMING_WITHIN: Duration = Duration::from_secs(30);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(60);
 const SHOWN_DIFFERENCES: usize = 10;
 
-/// What the summary tells.
+/// The figures for the summary.
 struct Outcome {
     operations: u64,
     watcher: Watcher,
@@ -24,10 +24,7 @@ struct Outcome {
     caught_up: Duration,
 }
 
-/// Does it all; true if the standby has what the primary has.
-///
-/// # Errors
-/// If a step fails.
+/// Runs the whole demo. Returns whether the standby was equal to the primary.
 pub(crate) async fn run(args: &Args) -> Result<bool> {
     let screen = &mut Screen::new();
     let (version, binaries) = Version::choose(args.etcd.as_deref()).await?;
@@ -87,7 +84,7 @@ async fn add_learner(screen: &mut Screen, primary: &Cluster, peer_url: &str) -> 
         arguments.join(" ")
     ));
     let started = Instant::now();
-    // etcd takes no new member before all have been connected for 5 seconds.
+    // etcd rejects a new member until all members have been connected for 5 seconds.
     loop {
         match primary.etcdctl(&arguments).await {
             Ok(_) => break,
@@ -133,7 +130,8 @@ async fn start_syncer(
     Ok(syncer)
 }
 
-/// Works on the primary, kills its leader a third of the way in and starts it again at two thirds.
+/// Runs the load on the primary, kills its leader after a third of the time, and restarts that
+/// member after two thirds.
 async fn work(
     screen: &mut Screen,
     args: &Args,
@@ -182,7 +180,7 @@ async fn work(
     })
 }
 
-/// Shows the lag until so much time has passed.
+/// Shows the lag until `until` has passed since the load started.
 async fn follow(
     screen: &mut Screen,
     watcher: &mut Watcher,
@@ -216,7 +214,7 @@ async fn next_leader(
     }
 }
 
-/// Waits until the standby has reached the primary's revision, which stands still now.
+/// Waits until the standby has reached the primary's revision. The load must have stopped.
 async fn catch_up(
     screen: &mut Screen,
     watcher: &mut Watcher,
@@ -244,7 +242,7 @@ async fn catch_up(
     }
 }
 
-/// Compares every key and value; true if all are equal.
+/// Compares every key and value, and returns whether all are equal.
 async fn compare(screen: &mut Screen, primary: &Cluster, standby: &Cluster) -> Result<bool> {
     screen.say("\n5. Compare every key and value of the primary with the standby.");
     let (_, theirs) = read_keys(&primary.client().await?).await?;

@@ -1,5 +1,5 @@
-//! A standby with the primary's revisions, where others, snapshots, leases or a primary at full speed
-//! get in the way.
+//! Tests that a fake standby stays aligned, or merges revisions as designed, despite writes by
+//! other clients, snapshots, leases and large backlogs.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::crash::way::{Counted, Event, Way};
 use super::fake_standby::FakeStandby;
 use super::requests::{delete, grant, log, put, put_all};
 
-/// Nothing takes so long, in the time of the tests.
+/// A timeout, in paused test time, that only a hang can reach.
 const STUCK: Duration = Duration::from_secs(3600);
 
 fn setup() -> Setup {
@@ -35,14 +35,14 @@ async fn merging(way: Way) -> Process {
     Process::begin_merging(way, setup(), Duration::ZERO).await
 }
 
-/// Puts of so many keys in turn.
+/// `count` puts that cycle through `keys` keys.
 fn puts(count: usize, keys: usize) -> impl Iterator<Item = InternalRaftRequest> {
     (0..count).map(move |number| put(&format!("{:04}", number % keys), &number.to_string(), 0))
 }
 
-/// What the primary did since, and what others write, are different things.
+/// A revision gap caused by the primary's own writes must not count as writes by other clients.
 #[tokio::test(start_paused = true)]
-async fn only_others_end_the_alignment() {
+async fn only_writes_by_other_clients_end_the_alignment() {
     const SEEN: u64 = 10;
     const DATABASE: u64 = SEEN + 3 + 1_500;
     let leased = [grant(1), put("one", "", 1), put("two", "", 1)];
@@ -70,7 +70,7 @@ async fn only_others_end_the_alignment() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_revision_of_a_replayed_history_moves_no_other() {
+async fn oversized_revision_in_a_snapshot_shifts_no_other_revision() {
     const SEEN: u64 = 5;
     const DATABASE: u64 = SEEN + 1 + 60;
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -89,9 +89,10 @@ async fn a_large_revision_of_a_replayed_history_moves_no_other() {
     assert!(moved.iter().all(|key| names.contains(&&**key)), "{moved:?}");
 }
 
-/// A leader keeps its log in memory until the snapshot is installed that it sends.
+/// The leader retains its raft log in memory until its snapshot is installed, so the installation
+/// must not be delayed.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_does_not_wait_for_revisions_that_are_owed() {
+async fn snapshot_does_not_wait_for_padding_revisions() {
     const SEEN: u64 = 6_000;
     const DATABASE: u64 = SEEN + 300;
     let primary = Primary::new(log(puts(6_300, 30)), &[DATABASE]);
@@ -107,9 +108,9 @@ async fn a_snapshot_does_not_wait_for_revisions_that_are_owed() {
     assert_eq!(installed.tally.revisions, 0, "they would be others anyway");
 }
 
-/// A promotion is told that it is not all.
+/// A promotion uses this index to report that the standby is incomplete.
 #[tokio::test(start_paused = true)]
-async fn an_emptied_standby_knows_how_much_it_held() {
+async fn emptied_standby_records_its_previous_index() {
     let mut process = Process::begin(way(&[]), setup()).await;
     process.stream(log(puts(10, 10))).await;
     process.replica.restart().await.unwrap();
@@ -142,7 +143,7 @@ async fn keys_with_leases_are_merged_when_many_entries_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_pays_can_be_stopped_while_the_standby_is_silent() {
+async fn padding_can_be_stopped_while_the_standby_is_unresponsive() {
     let entries = || log(puts(700, 700));
     let undisturbed = way(&[]);
     let mut process = merging(undisturbed.clone()).await;
@@ -165,8 +166,8 @@ fn ask_for_comparison(way: &Way) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_mends_can_be_stopped_while_the_standby_is_silent() {
-    // The first write is the first contact.
+async fn repair_can_be_stopped_while_the_standby_is_unresponsive() {
+    // Write 0 is the first contact.
     let way = way(&[(1, Event::Crash(false))]);
     let silent = way.dead();
     let mut process = Process::begin_checking(way.clone(), setup()).await;
@@ -177,10 +178,10 @@ async fn a_process_that_mends_can_be_stopped_while_the_standby_is_silent() {
     assert!(matches!(end, End::StoppedInFlight), "{end}");
 }
 
-/// Somebody attached a key to a lease, which ends while the key is taken off it.
+/// Another client attached a key to a lease, which expires while the repair is detaching the key.
 #[tokio::test(start_paused = true)]
-async fn a_key_that_vanishes_while_it_is_mended_comes_back() {
-    // After two first contacts and an entry.
+async fn key_that_expires_during_a_repair_is_restored() {
+    // Writes 0 to 2 are two first contacts and one entry.
     let way = way(&[(3, Event::Lost(false))]);
     let mut process = Process::begin(way.clone(), setup()).await;
     process.stream(log([put("a", "1", 0)])).await;
@@ -203,7 +204,7 @@ async fn a_key_that_vanishes_while_it_is_mended_comes_back() {
     assert_eq!((&*kept.value, kept.lease), (&b"1"[..], LeaseId(0)));
 }
 
-/// A process with the default limit, whose standby takes 20 ms for each transaction.
+/// An instance with the default replay limit, whose standby takes 20 ms per transaction.
 async fn with_slow_standby() -> Process {
     let mut way = way(&[]);
     (way.delay, way.chain_len_max) = (Duration::from_millis(20), 1);
@@ -211,7 +212,7 @@ async fn with_slow_standby() -> Process {
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_default_a_backlog_is_replayed_for_a_second_or_as_long_as_an_outage_allows() {
+async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
     for (entries, earned, is_merged) in [
         (45, 0, false),
         (90, 0, true),
@@ -224,7 +225,7 @@ async fn by_default_a_backlog_is_replayed_for_a_second_or_as_long_as_an_outage_a
         process.shown.replay_deadline.send_replace(deadline);
         process.stream_last(log(puts(entries, entries))).await;
         let run = format!("{entries} entries, {earned:?}: {:?}", began.elapsed());
-        // The first checkpoint of a new standby shifts its first revisions.
+        // Ignore the first few revisions, which a new standby's first checkpoint always shifts.
         let merged = process.checkpoint().merged();
         assert_eq!(merged.is_some_and(|it| it.last.0 > 5), is_merged, "{run}");
         assert!(
@@ -234,9 +235,9 @@ async fn by_default_a_backlog_is_replayed_for_a_second_or_as_long_as_an_outage_a
     }
 }
 
-/// Each of these entries would end a merged batch.
+/// Each put and delete of the lock key would normally end a merged batch.
 #[tokio::test(start_paused = true)]
-async fn by_default_a_churning_lock_does_not_hold_back_data() {
+async fn churning_lock_does_not_delay_data_by_default() {
     let churn = (0..750).flat_map(|_| [put("lock", "", 1), delete("lock", "")]);
     let (mut process, began) = (with_slow_standby().await, Instant::now());
     let requests = [grant(1)]

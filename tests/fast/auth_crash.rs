@@ -1,5 +1,6 @@
-//! A process that ends at any call to the standby, between keys and users: the next one goes on
-//! from the checkpoint, with digests for what it does not know, and everything ends up as it would.
+//! Crashes an instance at every standby call while it replicates both keys and users. The next
+//! instance resumes from the checkpoint, knows earlier passwords only by their digests, and must
+//! reach the same final state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,20 +29,21 @@ use crate::fast::requests::{
     self, add_role, add_user, delete_user, enable_auth, grant_role, put, set_password,
 };
 
-/// Longer than any wait: a call that takes so long has crashed.
+/// Longer than any retry delay: an instance that takes this long has crashed.
 const CRASHED: Duration = Duration::from_secs(3600);
-/// Between the calls at which a standby is upgraded, which are others for each end of a process.
+/// The spacing of the calls at which the standby is upgraded. The offset varies with the crash
+/// point.
 const STRIDE: usize = 29;
 
-/// Keys and users of one standby, whose calls are counted together.
+/// A fake standby with keys and users, whose calls share one counter.
 #[derive(Clone, Debug)]
 struct Both {
     keys: FakeStandby,
     users: FakeAuth,
     calls: Arc<AtomicUsize>,
-    /// At which call the process ends, and whether that is done.
+    /// The call at which the instance crashes, and whether that call is applied.
     crash: Option<(usize, bool)>,
-    /// From which call on it takes hashes; None for always.
+    /// The call from which the standby accepts password hashes, or `None` if it always does.
     upgrade: Option<usize>,
 }
 
@@ -56,7 +58,8 @@ impl Both {
         }
     }
 
-    /// One that takes no hashes before a call.
+    /// A standby that accepts password hashes only from this call on, like an etcd 3.4 that is
+    /// upgraded.
     fn upgraded_at(call: usize) -> Self {
         Self {
             users: FakeAuth::new(false),
@@ -223,7 +226,7 @@ fn disable_auth() -> InternalRaftRequest {
     }
 }
 
-/// A log in which keys and users take turns.
+/// A log that alternates between key and user changes.
 fn log() -> Vec<CommittedEntry> {
     requests::log([
         put("a", "1", 0),
@@ -254,7 +257,7 @@ fn log() -> Vec<CommittedEntry> {
     ])
 }
 
-/// One process, until it has written everything.
+/// Runs one instance until it has replicated the whole log.
 async fn live(standby: Both) -> Process<Both> {
     let setup = Setup {
         sizes: Sizes::default(),
@@ -269,7 +272,7 @@ async fn live(standby: Both) -> Process<Both> {
     process
 }
 
-/// The primary at the end of the log.
+/// The primary state at the end of the log.
 fn primary() -> PrimaryState {
     let mut state = PrimaryState::new(settings(DigestKey::new(&[7; 32]), 1), Position::START);
     for committed in log() {
@@ -294,8 +297,9 @@ fn assert_same_keys(standby: &Both, what: &str) {
     }
 }
 
-/// Users with a password that are in the list that the next process finds; the others have the
-/// primary's password, and those have it too or one that nobody knows.
+/// Returns how many users the ledger lists as having a password that was not replicated. Checks
+/// that every other user has the primary's password, and that a listed user has either that or a
+/// random one.
 async fn listed(
     standby: &Both,
     process: &Process<Both>,
@@ -323,7 +327,7 @@ async fn listed(
             "{what}: {name}: {word:?}, {listed:?}"
         );
     }
-    // But for the words.
+    // The loop has corrected the passwords, so this compares everything else.
     let differences = model.differences(primary.auth());
     assert!(differences.is_empty(), "{what}: {differences:?}");
     assert_same_keys(standby, what);
@@ -333,7 +337,7 @@ async fn listed(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_may_end_at_every_call() {
+async fn users_and_keys_survive_a_crash_at_every_call() {
     let primary = primary();
     let whole = Both::new();
     Box::pin(live(whole.clone())).await;
@@ -347,7 +351,7 @@ async fn a_process_may_end_at_every_call() {
             let first = Box::pin(live(standby.clone()));
             let ended = tokio::time::timeout(CRASHED, first).await;
             assert!(ended.is_err(), "{at}: it did not crash");
-            // The next one ends too, some calls later.
+            // The second instance crashes too, a few calls later.
             let second = standby.calls.load(Ordering::Relaxed) + at % 7;
             standby.crash = Some((second, is_done));
             let next = Box::pin(live(standby.clone()));
@@ -359,10 +363,10 @@ async fn a_process_may_end_at_every_call() {
     }
 }
 
-/// The standby is upgraded at some call and the process ends at any other: whoever comes next must
-/// not take for carried what was not.
+/// The standby is upgraded at one call and the instance crashes at another. The next instance must
+/// not assume that a password was replicated when it was not.
 #[tokio::test(start_paused = true)]
-async fn a_process_may_end_at_every_call_before_and_after_an_upgrade() {
+async fn unreplicated_passwords_stay_listed_across_crash_and_upgrade() {
     let primary = primary();
     let never = Both::upgraded_at(usize::MAX);
     let left = Box::pin(live(never.clone())).await;
@@ -379,7 +383,8 @@ async fn a_process_may_end_at_every_call_before_and_after_an_upgrade() {
                 let first = Box::pin(live(standby.clone()));
                 let ended = tokio::time::timeout(CRASHED, first).await;
                 let left = match ended {
-                    // With hashes it makes fewer calls.
+                    // The run finished before the crash point, because it needs fewer calls with
+                    // hashes.
                     Ok(left) => left,
                     Err(_) => {
                         let second = standby.calls.load(Ordering::Relaxed) + at % 7;

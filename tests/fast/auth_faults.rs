@@ -1,4 +1,5 @@
-//! The standby's users become the primary's, whatever fails on the way, and however often.
+//! Tests that the auth `Reconciler` brings a fake standby's users and roles to the primary's state,
+//! despite lost, late and rejected calls.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ fn user(password: &'static str, roles: &[&str]) -> User {
     }
 }
 
-/// What a primary goes through: users and auth, another password, auth off and root gone, back.
+/// A sequence of auth states of the primary: auth enabled, passwords changed, auth disabled with
+/// root deleted, and auth enabled again.
 fn history() -> Vec<AuthState> {
     let full = |enabled, root, u| {
         let mut state = AuthState::new(enabled, 2);
@@ -62,7 +64,7 @@ fn reconciler(given: Given) -> Reconciler {
     Reconciler::new(OURS, Access::Password, given, view, trouble)
 }
 
-/// Goes through the whole history, and returns how many calls that took.
+/// Reconciles each state of `history` in turn, and returns the number of calls.
 async fn live(standby: &FakeAuth) -> usize {
     let mut reconciler = reconciler(Given::default());
     for state in history() {
@@ -76,7 +78,7 @@ async fn live(standby: &FakeAuth) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_single_fault_and_every_pair_of_neighbours_is_survived() {
+async fn single_and_consecutive_faults_are_survived() {
     let count = live(&FakeAuth::new(true)).await;
     println!("{count} calls");
     let faults = [
@@ -99,9 +101,10 @@ async fn every_single_fault_and_every_pair_of_neighbours_is_survived() {
     }
 }
 
-/// What somebody else changed is seen when a call runs into it, or the standby is read again.
+/// Another client's change is detected when a call conflicts with it, or when the standby is read
+/// again.
 #[tokio::test(start_paused = true)]
-async fn a_user_that_somebody_removed_comes_back() {
+async fn user_deleted_by_another_client_is_recreated() {
     let count = live(&FakeAuth::new(true)).await;
     for at in 0..count {
         let standby = FakeAuth::new(true);
@@ -112,7 +115,7 @@ async fn a_user_that_somebody_removed_comes_back() {
             done.unwrap();
         }
         let last = history().pop().unwrap();
-        // Another process reads everything.
+        // A new instance reads the whole auth store.
         let given = Given::restored(&last, &Default::default());
         let mut again = self::reconciler(given);
         let done = again.bring(&mut standby.clone(), &last, &key()).await;
@@ -123,7 +126,7 @@ async fn a_user_that_somebody_removed_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_known_is_not_read_again() {
+async fn known_auth_store_is_not_read_again() {
     let standby = FakeAuth::new(true);
     let mut reconciler = reconciler(Given::default());
     let states = history();
@@ -134,12 +137,12 @@ async fn a_store_that_is_known_is_not_read_again() {
         done.unwrap();
         calls.push(standby.state().calls - before);
     }
-    // Two passwords are two calls; nothing to do is none.
+    // Two changed passwords take two calls, and an unchanged state takes none.
     assert_eq!(calls[1..], [2, 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_short_is_shown_and_asked_for_again() {
+async fn unreplicated_passwords_are_reported_and_retried() {
     let standby = FakeAuth::new(false);
     let view = watch::Sender::new(None);
     let trouble = watch::Sender::new(None);

@@ -1,5 +1,5 @@
-//! etcd's auth store, as plainly as it can be written: what it refuses, what it holds, who gets in.
-//! `auth_suite` holds it to what real etcd does.
+//! A minimal model of etcd's auth store: its contents, the requests that it rejects, and who can
+//! log in. `FakeAuth` is built on it, and `auth_suite` checks it against real etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,32 +7,32 @@ use bytes::Bytes;
 use etcd_syncer::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer::pipeline::resolve::{AuthState, Login, Password, Permission};
 
-/// The user that the program logs in as.
+/// The user that etcd-syncer logs in as.
 pub(crate) const OURS: &str = "etcd-syncer";
 
-/// What a user has to say to be let in.
+/// A user's password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Word {
-    /// Nobody knows it.
+    /// A password that no one knows.
     Random,
-    /// That of our own user.
+    /// etcd-syncer's own password.
     Ours,
-    /// Whatever this is the hash of.
+    /// The password with this hash.
     Hash(Bytes),
-    /// This.
+    /// This cleartext password.
     Clear(Bytes),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
-    /// None for one that can never log in by password.
+    /// `None` for a user created without a password, which can never log in with one.
     pub(crate) word: Option<Word>,
     pub(crate) roles: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Model {
-    /// Who we are there.
+    /// The user that etcd-syncer is logged in as.
     pub(crate) ours: &'static str,
     pub(crate) enabled: bool,
     pub(crate) takes_hashes: bool,
@@ -51,7 +51,7 @@ impl Model {
         }
     }
 
-    /// Whether our own user gets in and may do everything.
+    /// Whether etcd-syncer's user can log in and has all permissions.
     pub(crate) fn lets_us_in(&self) -> bool {
         !self.enabled || self.is_root_with(self.ours, &Word::Ours)
     }
@@ -62,7 +62,7 @@ impl Model {
             .is_some_and(|user| user.word.as_ref() == Some(word) && user.roles.contains("root"))
     }
 
-    /// What etcd does, or why it refuses.
+    /// Applies a call as etcd would, or returns etcd's error message.
     pub(crate) fn change(&mut self, call: &AuthCall) -> Result<(), &'static str> {
         if !self.lets_us_in() {
             return Err("authentication failed, invalid user ID or password");
@@ -155,7 +155,7 @@ impl Model {
             }
             NewPassword::Clear(clear) => Word::Clear(clear.expose().clone()),
         };
-        // One that was made without a password never gets any.
+        // etcd never sets a password for a user that was created without one.
         user.word = user.word.is_some().then_some(word);
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Model {
         Ok(())
     }
 
-    /// Where it differs from what the primary holds, our own user aside; empty if it does not.
+    /// Describes each difference from the primary's auth state, ignoring etcd-syncer's own user.
     pub(crate) fn differences(&self, wanted: &AuthState) -> Vec<String> {
         let mut found = Vec::new();
         if self.enabled != wanted.is_enabled() {
@@ -218,7 +218,7 @@ impl Model {
     }
 }
 
-/// What lets a user of the primary in.
+/// The password that the standby should have for this user of the primary.
 fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<Word> {
     match (&user.login, &user.password) {
         (Login::NoPassword, _) => None,
@@ -230,7 +230,7 @@ fn word(user: &etcd_syncer::pipeline::resolve::User) -> Option<Word> {
     }
 }
 
-/// Which ranges may be read and which written.
+/// The set of readable and writable ranges, so that equivalent permission lists compare equal.
 fn rights(list: &[Permission]) -> BTreeSet<(Bytes, Bytes, &'static str)> {
     let mut rights = BTreeSet::new();
     for permission in list {

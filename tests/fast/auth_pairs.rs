@@ -1,5 +1,6 @@
-//! From every small auth store of a primary to every other one: the calls are never refused, never
-//! lock us out, and lead there, also when they are cut off anywhere.
+//! Tests auth planning exhaustively, from every small auth store to every other. The planned calls
+//! must never be rejected, must never lock etcd-syncer out, and must reach the target even if they
+//! are interrupted at any point.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,8 @@ fn user(password: Password, roles: &[&str]) -> User {
     }
 }
 
-/// Every store that etcd can hold of these users, with a role and what that allows or not.
+/// Every valid auth store with the users root and `u`, with and without roles and auth. `clears`
+/// selects cleartext passwords instead of hashes.
 fn states(clears: bool) -> Vec<AuthState> {
     let secret = |name| if clears { clear(name) } else { hash(name) };
     let roots = [
@@ -90,7 +92,8 @@ fn states(clears: bool) -> Vec<AuthState> {
     states
 }
 
-/// One role with every list of up to three permissions that a primary may hold.
+/// One role with each permission list that a primary may have, up to two entries, and one list of
+/// three.
 fn roles() -> Vec<AuthState> {
     let each = [
         permission(0, "k", ""),
@@ -116,7 +119,7 @@ fn roles() -> Vec<AuthState> {
     lists.into_iter().map(with).collect()
 }
 
-/// What a ledger keeps of it.
+/// The state as the ledger stores it, with digests in place of passwords.
 fn digests(state: &AuthState) -> AuthState {
     let mut kept = AuthState::new(state.is_enabled(), state.revision());
     for (name, user) in state.users() {
@@ -134,7 +137,8 @@ fn digests(state: &AuthState) -> AuthState {
     kept
 }
 
-/// `to` as a process knows it that began at `from`: passwords that were not set since are digests.
+/// `to` as known to an instance that started at `from`: passwords that have not been set since then
+/// are only digests.
 fn as_known(from: &AuthState, to: &AuthState) -> AuthState {
     let mut known = digests(to);
     for (name, user) in to.users() {
@@ -172,7 +176,7 @@ fn plan(wanted: &AuthState, given: &Given, model: &Model, access: Access) -> Pla
     reconcile(wanted, given, &store_of(model), &terms)
 }
 
-/// Does what is planned, up to `count` calls; each must be taken, and we must stay inside.
+/// Applies up to `count` planned calls. Each must succeed, and none may lock etcd-syncer out.
 fn run(plan: &Plan, count: usize, model: &mut Model, given: &mut Given) {
     let mut store = store_of(model);
     for call in plan.calls.iter().take(count) {
@@ -217,7 +221,7 @@ fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &Given) {
     for cut in 0..=way.calls.len() {
         let (mut model, mut given) = (start.clone(), told.clone());
         run(&way, cut, &mut model, &mut given);
-        // The next call was lost, or its answer.
+        // The next request is lost, or it is applied and its response is lost.
         if let Some(lost) = way.calls.get(cut) {
             given.doubt(lost);
             bring(to, &mut model.clone(), &mut given.clone());
@@ -225,7 +229,7 @@ fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &Given) {
             assert_eq!(done.change(lost), Ok(()));
             bring(to, &mut done, &mut given);
         }
-        // Another process goes on from the last checkpoint.
+        // A new instance resumes from the last checkpoint.
         let mut given = Given::restored(&digests(from), &Default::default());
         let known = as_known(from, to);
         let there = plan(&known, &given, &model, Access::Password);
@@ -240,21 +244,21 @@ fn every_cut(from: &AuthState, to: &AuthState, start: &Model, told: &Given) {
 }
 
 #[test]
-fn every_store_leads_to_every_other_one() {
+fn every_auth_store_is_reached_from_every_other() {
     every_pair(&states(false), true);
 }
 
 #[test]
-fn every_store_of_3_4_leads_to_every_other_one_of_3_4() {
+fn every_3_4_auth_store_is_reached_from_every_other() {
     every_pair(&states(true), false);
 }
 
 #[test]
-fn every_list_of_permissions_leads_to_every_other_one() {
+fn every_permission_list_is_reached_from_every_other() {
     every_pair(&roles(), true);
 }
 
-/// A primary with root, `u` and auth enabled.
+/// A primary with auth enabled and the users root and `u`.
 fn enabled(password: Password) -> AuthState {
     let mut state = AuthState::new(true, 2);
     state.insert_user("root".into(), user(hash("1"), &["root"]));
@@ -263,7 +267,7 @@ fn enabled(password: Password) -> AuthState {
 }
 
 #[test]
-fn what_cannot_be_carried_is_named_and_lets_nobody_in() {
+fn unreplicable_password_is_reported_and_randomized() {
     for (password, takes_hashes) in [
         (hash("a"), false),
         (clear(""), false),
@@ -293,7 +297,7 @@ fn what_cannot_be_carried_is_named_and_lets_nobody_in() {
 }
 
 #[test]
-fn a_password_that_cannot_be_carried_ends_the_one_before() {
+fn unreplicable_password_invalidates_the_previous_one() {
     let (mut model, mut given) = (Model::new(false), Given::default());
     for (password, expected) in [
         (clear("a"), Word::Clear("a".into())),
@@ -308,7 +312,7 @@ fn a_password_that_cannot_be_carried_ends_the_one_before() {
 }
 
 #[test]
-fn an_upgraded_standby_gets_the_hashes_that_it_lacked() {
+fn upgraded_standby_gets_the_missing_hashes() {
     let (mut model, mut given) = (Model::new(false), Given::default());
     let wanted = enabled(hash("a"));
     let there = plan(&wanted, &given, &model, Access::Password);
@@ -317,9 +321,9 @@ fn an_upgraded_standby_gets_the_hashes_that_it_lacked() {
     bring(&wanted, &mut model, &mut given);
 }
 
-/// A process that was started again knows no hash, and must not take the password for carried.
+/// A restarted instance knows no hashes, and must not assume that the password was replicated.
 #[test]
-fn what_a_standby_lacked_is_named_after_an_upgrade_and_a_restart() {
+fn missing_passwords_are_reported_after_upgrade_and_restart() {
     let (mut model, mut given) = (Model::new(false), Given::default());
     let wanted = enabled(hash("a"));
     let first = plan(&wanted, &given, &model, Access::Password);
@@ -339,7 +343,7 @@ fn what_a_standby_lacked_is_named_after_an_upgrade_and_a_restart() {
         short = names(&there);
         assert_eq!(short, names(&first));
     }
-    // What the process before may have set just before it ended does not stay.
+    // A password that the previous instance may have set just before it crashed is overwritten.
     let emptied = enabled(clear(""));
     let there = plan(&emptied, &given, &model, Access::Password);
     let random = AuthCall::SetPassword {
@@ -347,12 +351,12 @@ fn what_a_standby_lacked_is_named_after_an_upgrade_and_a_restart() {
         password: NewPassword::Random,
     };
     assert!(there.calls.contains(&random));
-    // A database brings the hashes again.
+    // A snapshot provides the hashes again.
     bring(&wanted, &mut model, &mut given);
 }
 
 #[test]
-fn a_user_that_somebody_deleted_on_the_standby_is_made_again_and_named() {
+fn user_deleted_on_the_standby_is_recreated_and_reported() {
     let (mut model, mut given) = (Model::new(true), Given::default());
     let wanted = enabled(hash("a"));
     bring(&wanted, &mut model, &mut given);
@@ -370,7 +374,7 @@ fn a_user_that_somebody_deleted_on_the_standby_is_made_again_and_named() {
 }
 
 #[test]
-fn without_a_password_of_our_own_auth_stays_disabled() {
+fn auth_stays_disabled_without_a_standby_password() {
     let (mut model, mut given) = (Model::new(true), Given::default());
     let wanted = enabled(hash("a"));
     let there = plan(&wanted, &given, &model, Access::NoPassword);
@@ -382,7 +386,7 @@ fn without_a_password_of_our_own_auth_stays_disabled() {
 }
 
 #[test]
-fn our_own_name_on_the_primary_is_reported_and_left_alone() {
+fn primary_user_with_the_syncers_name_is_reported_and_skipped() {
     let (mut model, mut given) = (Model::new(true), Given::default());
     let mut wanted = enabled(hash("a"));
     wanted.insert_user(OURS.into(), user(hash("theirs"), &[]));
@@ -398,7 +402,7 @@ fn our_own_name_on_the_primary_is_reported_and_left_alone() {
 }
 
 #[test]
-fn a_standby_with_users_of_its_own_gets_those_of_the_primary() {
+fn existing_standby_users_are_replaced_by_the_primarys() {
     let mut model = Model::new(true);
     for name in ["root", "u", OURS] {
         let first = FirstPassword::Ours;
@@ -416,7 +420,7 @@ fn a_standby_with_users_of_its_own_gets_those_of_the_primary() {
 }
 
 #[test]
-fn a_permission_that_later_releases_refuse_is_named() {
+fn permission_that_newer_etcd_rejects_is_reported() {
     let (mut model, mut given) = (Model::new(true), Given::default());
     let odd = [permission(0, "", "z"), permission(1, "b", "a")];
     let mut wanted = AuthState::new(false, 2);
@@ -436,7 +440,7 @@ fn a_permission_that_later_releases_refuse_is_named() {
 }
 
 #[test]
-fn root_may_be_our_own() {
+fn syncer_can_log_in_as_root() {
     let (mut model, mut given) = (Model::new(true), Given::default());
     model.ours = "root";
     let wanted = enabled(hash("a"));
@@ -451,9 +455,9 @@ fn root_may_be_our_own() {
     }
 }
 
-/// An empty password cannot be given to a standby, and every process says so.
+/// An empty password cannot be set on a standby, and every instance must report that.
 #[test]
-fn an_empty_password_is_named_before_and_after_a_restart() {
+fn empty_password_is_reported_before_and_after_a_restart() {
     for takes_hashes in [true, false] {
         let mut wanted = AuthState::new(false, 2);
         wanted.insert_user("a".into(), user(clear(""), &[]));

@@ -1,4 +1,5 @@
-//! That the comparison of two clusters, on which the other suites rest, finds what differs.
+//! Tests the harness itself: that its comparison of two clusters, on which the other suites rely,
+//! finds differences, and that its workload is deterministic.
 
 use crate::harness::{
     Keys, LeaseInfo, Leases, Stored, Workload, key_differences, lease_differences,
@@ -70,7 +71,7 @@ fn a_difference_between_leases_is_found() {
 }
 
 #[test]
-fn the_same_seed_asks_for_the_same() {
+fn same_seed_generates_the_same_workload() {
     let of = |seed: u64, client: usize| {
         let stream = Workload::new(seed).stream(client);
         stream.take(300).collect::<Vec<_>>()

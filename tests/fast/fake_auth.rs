@@ -1,7 +1,7 @@
-//! A standby's users and roles in memory, behind a network that fails when told to.
+//! An in-memory implementation of the standby's `Auth` trait, with fault injection.
 //!
-//! Calls are numbered from 0, questions and changes alike. Whatever [`Fault`] stands at a number
-//! happens to that call.
+//! Calls are numbered from 0, counting both reads and changes. A test assigns a [`Fault`] to a call
+//! by its number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,18 +12,18 @@ use etcd_syncer::replica::standby::{Auth, Failure};
 
 use crate::fast::auth_model::Model;
 
-/// What happens to one call.
+/// A fault injected at one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The request is lost, and nobody says so.
+    /// The request is silently lost.
     LostRequest,
-    /// It is done; the answer is lost.
+    /// The request is applied, and the response is lost.
     LostAnswer,
-    /// It looks lost, and is done right before the next call.
+    /// The request appears lost, but is applied just before the next call.
     Late,
-    /// It is not done, and the standby says so.
+    /// The standby responds that the request was not applied.
     NotApplied,
-    /// Right before the call somebody removes every user but root and ours.
+    /// Just before the call, another client deletes every user except root and etcd-syncer's.
     Meddled,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct State {
     late: Option<AuthCall>,
 }
 
-/// A handle; all of them share one standby.
+/// A handle to the fake. Clones share one auth store.
 #[derive(Clone, Debug)]
 pub(crate) struct FakeAuth(Arc<Mutex<State>>);
 

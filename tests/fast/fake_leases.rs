@@ -1,4 +1,4 @@
-//! Leases of the standby in memory.
+//! The `Leases` trait for `FakeStandby`: in-memory leases that never expire by themselves.
 
 use std::collections::btree_map::Entry;
 

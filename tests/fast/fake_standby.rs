@@ -1,7 +1,8 @@
-//! A standby in memory: etcd's rules for one transaction, and a network that fails when told to.
+//! An in-memory implementation of the `Standby` trait, with etcd's transaction rules and with fault
+//! injection. `standby_suite` checks it against real etcd.
 //!
-//! Calls are numbered from 0, writes and reads alike, over all handles. Whatever [`Fault`] stands at
-//! a number happens to that call. `standby_suite` holds the fake to what real etcd does.
+//! Calls are numbered from 0, counting reads and writes across all handles. A test assigns a
+//! [`Fault`] to a call by its number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,36 +18,40 @@ use etcd_syncer::replica::standby::{
     About, Failure, Guard, KeyValue, Standby, Stored, Transaction, TxnAnswer,
 };
 
-/// What happens to one call. Faults of writes happen to reads in so far as they make sense there.
+/// A fault injected at one call. On a read, each has the closest effect that makes sense.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The request is lost, and nobody says so.
+    /// The request is silently lost.
     LostRequest,
-    /// It is done; the answer is lost.
+    /// The request is applied, and the response is lost.
     LostAnswer,
-    /// It looks lost, and is done right before the call so many numbers later.
+    /// The request appears lost, but is applied just before the call that comes this many calls
+    /// later.
     Late(usize),
-    /// It is done and answered, and a copy arrives right before the call so many numbers later.
+    /// The request succeeds, and a duplicate arrives just before the call that comes this many
+    /// calls later.
     Copied(usize),
-    /// It is done, the answer is lost, and a copy arrives as with [`Fault::Copied`].
+    /// The request is applied, the response is lost, and a duplicate arrives as with
+    /// [`Fault::Copied`].
     LostAnswerCopied(usize),
-    /// It is done, and the answer says that there is no space.
+    /// The request is applied, but the response reports that the database is out of space.
     NoSpaceApplied,
-    /// It is not done, with this answer.
+    /// The request is not applied, and fails with this error.
     Fails(Failure),
-    /// The caller ends before the request is out.
+    /// The caller crashes before the request is sent.
     CrashBefore,
-    /// The request is done, and the caller ends before the answer is in.
+    /// The request is applied, and the caller crashes before the response arrives.
     CrashAfter,
-    /// The caller ends, and the request is done right before the call so many numbers later.
+    /// The caller crashes, and the request is applied just before the call that comes this many
+    /// calls later.
     CrashLate(usize),
-    /// Right before the call somebody else moves the checkpoint.
+    /// Just before the call, another client overwrites the checkpoint.
     OtherWriter,
-    /// Right before the call somebody else deletes the checkpoint.
+    /// Just before the call, another client deletes the checkpoint.
     Deleted,
 }
 
-/// What is stored under a key.
+/// The value and metadata of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub(crate) value: Bytes,
@@ -56,7 +61,7 @@ pub(crate) struct Kept {
     pub(crate) lease: LeaseId,
 }
 
-/// All that is stored at one moment.
+/// The standby's contents at one revision.
 #[derive(Clone, Debug)]
 pub(crate) struct Moment {
     /// The last checkpoint that was written.
@@ -65,20 +70,20 @@ pub(crate) struct Moment {
     pub(crate) keys: BTreeMap<Bytes, Kept>,
 }
 
-/// What the standby itself knows, whatever its callers were told.
+/// The standby's true state, regardless of the responses that its callers received.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) revision: i64,
     pub(crate) keys: BTreeMap<Bytes, Kept>,
-    /// The checkpoint of each transaction that was done, in order.
+    /// The checkpoint of each applied transaction, in order.
     pub(crate) history: Vec<Bytes>,
-    /// What there was after each change of a stream, in order, if that is asked for.
+    /// The contents after each of a stream's changes, in order. Recorded only after `remembering`.
     pub(crate) moments: Option<Vec<Moment>>,
-    /// How many calls there were.
+    /// The number of calls so far.
     pub(crate) calls: usize,
-    /// How often another endpoint was asked for.
+    /// How often the caller has switched to another endpoint.
     pub(crate) endpoint_changes: usize,
-    /// Leases that exist, with their TTLs; nothing ends them.
+    /// The existing leases with their TTLs. They never expire by themselves.
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     pub(crate) compacted: i64,
     faults: BTreeMap<usize, Fault>,
@@ -88,16 +93,16 @@ pub(crate) struct State {
     request_bytes_max: usize,
 }
 
-/// What somebody else writes to the checkpoint.
+/// The value that another client writes to the checkpoint key.
 pub(crate) const THEIRS: &[u8] = b"theirs";
-/// The fake's cluster.
+/// The fake's cluster id.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xfa4e);
 
-/// A handle; all of them share one standby.
+/// A handle to the fake. Clones share one standby.
 #[derive(Clone, Debug)]
 pub(crate) struct FakeStandby(Arc<Mutex<State>>);
 
-/// What becomes of a call beside the work that it asks for.
+/// What the caller experiences, whether or not its request was applied.
 enum Course {
     Answered,
     Unanswered(Failure),
@@ -105,7 +110,7 @@ enum Course {
 }
 
 impl FakeStandby {
-    /// An empty standby with etcd's limits.
+    /// An empty standby with etcd's default limits.
     pub(crate) fn new() -> Self {
         Self::with_faults([])
     }
@@ -128,7 +133,7 @@ impl FakeStandby {
         })))
     }
 
-    /// Notes every moment from now on.
+    /// Records the contents after every change from now on.
     pub(crate) fn remembering(self) -> Self {
         self.state().moments = Some(Vec::new());
         self
@@ -144,7 +149,7 @@ impl FakeStandby {
         self
     }
 
-    /// Which keys of it are the stream's.
+    /// Sets which of the standby's keys belong to the stream.
     pub(crate) fn scope(self, scope: Scope) -> Self {
         self.state().scope = scope;
         self
@@ -154,14 +159,14 @@ impl FakeStandby {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Everything that is still under way arrives.
+    /// Applies all delayed requests that are still in flight.
     pub(crate) fn let_all_arrive(&self) {
         self.state().arrive(usize::MAX);
     }
 }
 
 impl State {
-    /// Somebody else puts a key.
+    /// Puts a key as another client.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) {
         self.revision += 1;
         let put = Put {
@@ -172,19 +177,19 @@ impl State {
         self.put_at_revision(&put);
     }
 
-    /// Somebody else deletes a key.
+    /// Deletes a key as another client.
     pub(crate) fn delete(&mut self, key: &[u8]) {
         self.revision += 1;
         self.keys.remove(key);
     }
 
-    /// Somebody else deletes everything.
+    /// Deletes all keys as another client.
     pub(crate) fn clear(&mut self) {
         self.revision += 1;
         self.keys.clear();
     }
 
-    /// Begins a call: takes its fault, and lets what is due arrive before it.
+    /// Starts a call: applies the delayed requests that are due, and returns the call's fault.
     fn begin(&mut self, checkpoint_key: Option<&Bytes>) -> Option<Fault> {
         let call = self.calls;
         self.calls += 1;
@@ -211,18 +216,18 @@ impl State {
             .partition(|(at, _)| *at <= call);
         self.under_way = later;
         for (_, transaction) in due {
-            // Nobody is there for the answer.
+            // No caller is waiting for the response.
             let _ = self.apply(&transaction);
         }
     }
 
     fn send_later(&mut self, calls: usize, transaction: &Transaction) {
-        // The number of this call was counted already.
+        // The counter already includes the current call.
         let at = self.calls - 1 + calls;
         self.under_way.push((at, transaction.clone()));
     }
 
-    /// All transactions of a chain arrive, up to one that the standby would refuse.
+    /// Applies the transactions of a chain in order, up to the first that the standby rejects.
     fn apply(&mut self, chain: &Transaction) -> Result<TxnAnswer, Failure> {
         let mut answer = self.apply_one(chain)?;
         for (count, (before, link)) in (1..).zip(chain.records().zip(&chain.links)) {
@@ -296,7 +301,7 @@ impl State {
         Ok(TxnAnswer::Applied(self.revision))
     }
 
-    /// Ends a lease, and its keys in one revision.
+    /// Revokes a lease, and deletes its keys in one revision.
     pub(crate) fn end_lease(&mut self, lease: LeaseId) {
         let had = self.keys.len();
         if self.leases.remove(&lease).is_some() {
@@ -318,7 +323,8 @@ impl State {
         }
     }
 
-    /// What etcd refuses before it proposes a transaction.
+    /// The checks that etcd makes before it proposes a transaction: the number of operations, and
+    /// duplicate keys.
     fn check(&self, transaction: &Transaction, writes: &[Write]) -> Result<(), Failure> {
         let replaced = usize::from(matches!(transaction.guard, Guard::SeparatePromotion(_)));
         let outermost = transaction.writes.len() + 1 + replaced;
@@ -431,7 +437,7 @@ fn no_answer() -> Failure {
     Failure::Unknown("no answer".to_owned())
 }
 
-/// How a write goes on after its fault; what is to be done now is done.
+/// Applies or delays a write according to its fault, and returns what the caller experiences.
 fn write_course(
     state: &mut State,
     fault: Option<Fault>,
@@ -476,7 +482,7 @@ fn write_course(
 }
 
 impl FakeStandby {
-    /// A call that changes nothing.
+    /// Makes a read-only call, subject to its fault.
     async fn ask<T>(
         &self,
         key: Option<&Bytes>,

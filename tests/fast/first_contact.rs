@@ -1,4 +1,5 @@
-//! Whether a process may write to a standby: what the checkpoints in it say of scopes.
+//! Tests the scope checks at first contact: a stream may not change its scope, or overlap with
+//! another stream in the same standby.
 
 use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer::ledger::checkpoint::Checkpoint;
@@ -33,7 +34,7 @@ fn checkpoint(scope: Prefixes) -> Vec<u8> {
     checkpoint.encode()
 }
 
-/// A standby of stream `other`, which has a ledger.
+/// A standby with this checkpoint record and a ledger for stream `other`.
 fn standby_of(other: &str, record: &[u8]) -> FakeStandby {
     let standby = FakeStandby::new();
     let key = reserved::checkpoint_key(other);
@@ -54,7 +55,7 @@ async fn ask(standby: &FakeStandby, scope: &Scope) -> Result<Contact, ContactErr
 }
 
 #[tokio::test]
-async fn a_stream_keeps_its_scope() {
+async fn scope_of_an_existing_stream_cannot_change() {
     let before = scope(&["b/", "a/"], &["a/=c/"]);
     let standby = standby_of("s", &checkpoint(before.prefixes().clone()));
     let same = ask(&standby, &scope(&["a/", "b/"], &["a/=c/"]))
@@ -81,7 +82,7 @@ async fn a_stream_keeps_its_scope() {
 }
 
 #[tokio::test]
-async fn streams_share_a_standby_and_no_key() {
+async fn streams_in_one_standby_must_not_overlap() {
     let theirs = scope(&["a/", "b/"], &["a/=one/"]);
     for other in ["a", "s0", "z-last"] {
         let standby = standby_of(other, &checkpoint(theirs.prefixes().clone()));
@@ -110,7 +111,7 @@ async fn streams_share_a_standby_and_no_key() {
 }
 
 #[tokio::test]
-async fn a_stream_that_cannot_be_understood_may_have_any_key() {
+async fn undecodable_stream_is_assumed_to_overlap() {
     let senseless = Prefixes {
         rewrite: vec![Rewrite::default()],
         ..Prefixes::default()
@@ -126,7 +127,7 @@ async fn a_stream_that_cannot_be_understood_may_have_any_key() {
             assert!(message.contains(words), "{message}");
         }
     }
-    // What has no checkpoint is no stream.
+    // Metadata keys without a checkpoint do not count as a stream.
     let standby = FakeStandby::new();
     for key in [
         "-etcd-syncer-meta-/",
@@ -154,7 +155,8 @@ async fn a_scope_must_fit_into_the_first_transaction() {
     for words in ["20 ranges", "19 at most", "--max-txn-ops"] {
         assert!(message.contains(words), "{message}");
     }
-    // Later on nothing is looked at any more.
+    // Once a checkpoint exists, the guard no longer compares the ranges, so the limit does not
+    // apply.
     let key = reserved::checkpoint_key("s");
     let record = checkpoint(scope.prefixes().clone());
     few.state().put(&key, &record);

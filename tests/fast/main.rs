@@ -1,4 +1,4 @@
-//! The tests that run no etcd, in a binary of their own that builds quickly.
+//! The test binary for the fast tests, which run no etcd. It is separate so that it builds quickly.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,7 +9,7 @@
     clippy::wildcard_enum_match_arm
 )]
 
-// Files that `tests/main.rs` shares are `crate::fast::..` in both binaries.
+// Files shared with `tests/main.rs` must be `crate::fast::..` in both binaries.
 #[path = "mod.rs"]
 mod fast;
 #[path = "../harness/mod.rs"]

@@ -1,4 +1,6 @@
-//! Parts of the program against fakes and stored files. No etcd runs here.
+//! Tests of several modules together, without etcd: against a fake standby (`fake_*`,
+//! `auth_model`), scripted peers (`peer`), a simulation and stored fixtures. `crash` injects
+//! crashes and lost responses, and `tidy` checks the source code's conventions.
 
 mod aligned;
 mod auth_crash;

@@ -1,4 +1,5 @@
-//! The logs that real members of each release wrote, against what these members answered afterwards.
+//! Replays raft logs recorded from each real etcd version through the pipeline, and compares the
+//! result with the keys that the recording member reported.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,7 @@ use etcd_syncer::pipeline::resolve::{
 use etcd_syncer::pipeline::scope::Scope;
 use etcd_syncer::pipeline::{CommittedEntry, HistoryPolicy, Pipeline, Polled};
 
-/// Create revision, mod revision, version, lease.
+/// A key's create revision, mod revision, version and lease.
 type Meta = (i64, i64, i64, i64);
 
 #[derive(Debug, Default)]
@@ -84,7 +85,8 @@ fn pipeline(version: Version) -> Result<Pipeline> {
     Ok(Pipeline::new(state, scope, limits, HistoryPolicy::Keep))
 }
 
-/// Drives the log through, answering questions for values, and returns what a standby would hold.
+/// Polls the pipeline to its end, providing the values that it requests, and returns the resulting
+/// standby contents.
 fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
     let mut standby: BTreeMap<Bytes, Bytes> = BTreeMap::new();
     loop {
@@ -159,21 +161,21 @@ fn check(release: &str) -> Result<()> {
 }
 
 #[test]
-fn the_log_of_3_4() -> Result<()> {
+fn recorded_log_of_3_4_yields_etcds_keys() -> Result<()> {
     check("3.4.23")
 }
 
 #[test]
-fn the_log_of_3_5() -> Result<()> {
+fn recorded_log_of_3_5_yields_etcds_keys() -> Result<()> {
     check("3.5.33")
 }
 
 #[test]
-fn the_log_of_3_6() -> Result<()> {
+fn recorded_log_of_3_6_yields_etcds_keys() -> Result<()> {
     check("3.6.14")
 }
 
 #[test]
-fn the_log_of_3_7() -> Result<()> {
+fn recorded_log_of_3_7_yields_etcds_keys() -> Result<()> {
     check("3.7.1")
 }

@@ -1,4 +1,4 @@
-//! Entries of a primary's log.
+//! Builders for the requests and log entries of a simulated primary.
 
 use bytes::Bytes;
 use etcd_syncer::etcd::base64;
@@ -8,7 +8,7 @@ use etcd_syncer::pipeline::CommittedEntry;
 use etcd_syncer::pipeline::entry::Committed;
 use prost::Message as _;
 
-/// Entries from index 1 on.
+/// Turns requests into committed entries, starting at index 1 and sent by root.
 pub(crate) fn log(requests: impl IntoIterator<Item = InternalRaftRequest>) -> Vec<CommittedEntry> {
     let each = (1..).zip(requests);
     each.map(|(index, request)| {
@@ -89,7 +89,7 @@ fn txn(
     }
 }
 
-/// Puts several keys at once.
+/// Puts several keys in one transaction.
 pub(crate) fn put_all<'a>(
     keys: impl IntoIterator<Item = &'a str>,
     value: &str,
@@ -100,7 +100,7 @@ pub(crate) fn put_all<'a>(
     txn(None, puts.collect(), Vec::new())
 }
 
-/// Puts one key and deletes others at once.
+/// Puts one key and deletes a range in one transaction.
 pub(crate) fn put_and_delete(
     key: &str,
     value: &str,

@@ -1,5 +1,6 @@
-//! The real writer over a network that fails in every way, at every call: each batch is applied
-//! exactly once and in order, whatever happens; and with another writer about, never one too many.
+//! Tests the real `StreamWriter` against a fake standby, with every kind of fault at every call.
+//! Each batch must be applied exactly once and in order, and none after another writer has changed
+//! the checkpoint.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::fast::fake_standby::{CLUSTER, FakeStandby, Fault, THEIRS};
 const PRIMARY: ClusterId = ClusterId(1);
 const MEMBER: MemberId = MemberId(2);
 const STREAM: &str = "s";
-/// Longer than any wait of the writer: a call that takes so long has crashed.
+/// Longer than any retry delay of the writer: a call that takes this long has crashed.
 const CRASHED: Duration = Duration::from_secs(3600);
 
 fn put(key: &'static str, value: &'static str) -> Write {
@@ -46,7 +47,7 @@ fn delete(start: &'static str, end: &'static str) -> Write {
     Write::Delete(KeyRange::between(start.into(), end.into()).unwrap())
 }
 
-/// The batches of every run; the first is the first contact and writes nothing but the checkpoint.
+/// The batches of every run. The first is the first contact, which writes only the checkpoint.
 fn batches() -> Vec<Vec<Write>> {
     vec![
         vec![],
@@ -79,7 +80,7 @@ fn key() -> Bytes {
     reserved::checkpoint_key(STREAM)
 }
 
-/// How one process ended.
+/// How an instance ended.
 #[derive(Debug)]
 enum Ended {
     /// All batches are written.
@@ -111,7 +112,7 @@ async fn contact(standby: &mut FakeStandby) -> Option<Contact> {
     }
 }
 
-/// One process, from its first contact to its end.
+/// Runs one instance, from first contact until it finishes, fails or crashes.
 async fn process(standby: &FakeStandby, number: u64) -> Ended {
     let mut standby = standby.clone();
     let Some(contact) = contact(&mut standby).await else {
@@ -133,7 +134,7 @@ async fn process(standby: &FakeStandby, number: u64) -> Ended {
     Ended::Done
 }
 
-/// What the keys hold after the first `count` batches: value and version.
+/// Each key's value and version after the first `count` batches.
 fn contents_after(count: usize) -> BTreeMap<Bytes, (Bytes, i64)> {
     let mut keys: BTreeMap<Bytes, (Bytes, i64)> = BTreeMap::new();
     for write in batches()[..count].iter().flatten() {
@@ -151,7 +152,8 @@ fn contents_after(count: usize) -> BTreeMap<Bytes, (Bytes, i64)> {
     keys
 }
 
-/// The batches that were applied, in order; all of them whole, and nothing else.
+/// Returns the numbers of the applied batches in order. Checks that the standby contains exactly
+/// their writes.
 fn applied(standby: &FakeStandby) -> Vec<u64> {
     standby.let_all_arrive();
     let state = standby.state();
@@ -191,13 +193,13 @@ fn temporary() -> Vec<Fault> {
     ]
 }
 
-/// Calls before the first batch: who it is, the checkpoint, a promotion, other streams, its keys, its
-/// limit.
+/// The calls before the first batch, which read the cluster id, the checkpoint, the promotion
+/// record, other streams, existing keys, and the limit on operations.
 const CONTACT_CALLS: usize = 6;
-/// Beyond the last call of any run with one or two faults.
+/// More calls than any run with one or two faults makes.
 const CALLS: usize = CONTACT_CALLS + 7 + 5;
 
-/// Faults that are further apart have nothing to do with each other.
+/// Faults at least this many calls apart cannot interact.
 const MEET: usize = 9;
 
 #[tokio::test(start_paused = true)]
@@ -205,7 +207,7 @@ async fn every_placement_of_one_or_two_faults_writes_each_batch_once() {
     let mut runs = 0;
     for (at, fault) in places(&temporary()) {
         for (later, other) in places(&temporary()) {
-            // The same place twice is one fault.
+            // Two equal faults at the same call stand for a single fault.
             if !(at..at + MEET).contains(&later) || (later == at && other != fault) {
                 continue;
             }
@@ -225,10 +227,10 @@ fn places(faults: &[Fault]) -> impl Iterator<Item = (usize, Fault)> {
     (0..CALLS).flat_map(|at| faults.iter().map(move |fault| (at, fault.clone())))
 }
 
-/// A process ends at any call, and the next one goes on from the checkpoint. What the first one left
-/// under way can fence the second, which writes nothing then; the third gets through.
+/// An instance crashes at any call, and the next resumes from the checkpoint. A delayed request of
+/// the first instance can fence the second, which then writes nothing; the third succeeds.
 #[tokio::test(start_paused = true)]
-async fn a_crash_at_any_call_loses_and_doubles_nothing() {
+async fn crash_at_any_call_loses_and_duplicates_nothing() {
     let crashes = [
         Fault::CrashBefore,
         Fault::CrashAfter,
@@ -268,12 +270,12 @@ async fn a_crash_at_any_call_loses_and_doubles_nothing() {
     }
 }
 
-/// Somebody else moves or deletes the checkpoint at any call, with a fault before or after: the
-/// stream is fenced, and nothing of ours comes after.
+/// Another client overwrites or deletes the checkpoint at any call, with another fault before or
+/// after. The writer must be fenced, and must write nothing afterwards.
 #[tokio::test(start_paused = true)]
-async fn another_writer_at_any_call_fences_us() {
+async fn another_writer_at_any_call_fences_the_stream() {
     for (at, interference) in places(&[Fault::OtherWriter, Fault::Deleted]) {
-        // Before that there is no checkpoint of ours that could be moved.
+        // Before these calls, the writer has no checkpoint that could be changed.
         if !(CONTACT_CALLS + 1..=CONTACT_CALLS + 6).contains(&at) {
             continue;
         }
@@ -308,7 +310,7 @@ fn writer(standby: &FakeStandby, guard: Guard) -> StreamWriter<FakeStandby> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_ends_the_batch_and_the_next_may_go_on() {
+async fn rejected_batch_fails_and_the_next_can_succeed() {
     for failure in [
         Failure::TooLarge("told to".to_owned()),
         Failure::TooManyOps("told to".to_owned()),
@@ -347,10 +349,10 @@ async fn keys_that_appear_after_first_contact_are_not_written_over() {
     assert!(standby.state().history.is_empty());
 }
 
-/// The trouble is shown while there is one, another endpoint is tried where that can help, and the
-/// attempts are counted.
+/// While a write keeps failing, the writer publishes the error, retries at a bounded rate, and
+/// switches endpoints where that can help.
 #[tokio::test(start_paused = true)]
-async fn trouble_is_shown_until_it_is_over() {
+async fn error_is_reported_while_a_write_is_retried() {
     let no_space = Failure::NoSpace("told to".to_owned());
     let not_applied = Failure::NotApplied("told to".to_owned());
     for (failure, changes) in [(no_space, 0), (not_applied, 240)] {
@@ -367,14 +369,14 @@ async fn trouble_is_shown_until_it_is_over() {
         }
         assert_eq!(seen.borrow().as_deref(), Some(&*failure.to_string()));
         let calls = standby.state().calls;
-        // Waits grow to half a second and no longer.
+        // The retry delay grows to at most half a second.
         assert!((240..660).contains(&calls), "{calls} calls");
         assert!(standby.state().endpoint_changes >= changes);
     }
 }
 
 #[tokio::test]
-async fn the_fake_is_who_it_says() {
+async fn first_contact_rejects_a_standby_that_is_the_primary() {
     let mut standby = FakeStandby::new();
     assert_eq!(standby.about().await.unwrap().cluster, CLUSTER);
     let scope = Scope::all();
@@ -382,9 +384,9 @@ async fn the_fake_is_who_it_says() {
     assert_eq!(same, Err(ContactError::SameCluster(CLUSTER)));
 }
 
-/// What no transaction guards is preceded by a look at the checkpoint.
+/// Calls that cannot carry a guard are preceded by this check of the checkpoint.
 #[tokio::test(start_paused = true)]
-async fn a_look_at_the_checkpoint_waits_for_an_answer_and_sees_another_writer() {
+async fn checkpoint_check_retries_and_detects_another_writer() {
     let faults = [
         (1, Fault::LostAnswer),
         (2, Fault::Fails(Failure::NotApplied("no leader".to_owned()))),

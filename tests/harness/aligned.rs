@@ -1,4 +1,4 @@
-//! Comparing a standby that has the revisions of its primary, field by field.
+//! Compares an aligned standby with its primary: revisions and versions as well as keys and values.
 
 use std::time::Duration;
 
@@ -9,10 +9,8 @@ use super::cluster::Cluster;
 use super::compare::{Keys, META_PREFIX, Stored, read_keys};
 use super::poll::eventually;
 
-/// Waits until both are at the same revision; that, and the keys of both without the syncer's own.
-///
-/// # Errors
-/// If they are not in time.
+/// Waits until both clusters are at the same revision. Returns that revision and the keys of the
+/// primary and of the standby, without etcd-syncer's metadata keys.
 pub async fn at_one_revision(
     primary: &Client,
     standby: &Client,
@@ -32,11 +30,12 @@ pub async fn at_one_revision(
     .await
 }
 
-/// The keys that merged revisions left with later ones, as the primary has them and as the standby.
+/// Returns the keys whose metadata differs because revisions were merged, each with the primary's
+/// and the standby's record.
 ///
 /// # Errors
-/// If more differs than that: keys, values, or a revision that is earlier than on the primary, which a
-/// client that goes on from there would never see.
+/// If keys or values differ, or a key's mod revision is lower on the standby: a client that resumes
+/// a watch from the primary's revision would miss that change.
 pub fn merged<'a>(keys: &'a Keys, copies: &'a Keys) -> Result<Vec<(&'a [u8], [&'a Stored; 2])>> {
     ensure!(keys.keys().eq(copies.keys()), "not the same keys");
     let mut merged = Vec::new();
@@ -57,7 +56,8 @@ pub fn merged<'a>(keys: &'a Keys, copies: &'a Keys) -> Result<Vec<(&'a [u8], [&'
     Ok(merged)
 }
 
-/// Waits for the same revision on both sides, where every field of every key must be equal.
+/// Waits until both clusters are at the same revision, then checks that every field of every key is
+/// equal. The exception is the lease, which the standby must not have.
 pub async fn assert_aligned(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let (primary, standby) = tokio::try_join!(primary.client(), standby.client())?;
     let (_, keys, copies) = at_one_revision(&primary, &standby, Duration::from_secs(60)).await?;

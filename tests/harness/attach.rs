@@ -1,4 +1,5 @@
-//! Puts the program between two clusters.
+//! Starts etcd-syncer between two test clusters, with or without a seeded standby, and waits for
+//! replication to start.
 
 use std::time::{Duration, Instant};
 
@@ -12,22 +13,16 @@ use super::syncer::{Syncer, SyncerBuilder};
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(30);
 
-/// Adds the learner to the primary, starts the program with `args` and waits until the stream has
-/// begun.
-///
-/// # Errors
-/// If it has not after 30 seconds.
+/// Adds the learner to the primary, starts etcd-syncer with `args`, and waits up to 30 seconds
+/// until it is streaming.
 pub async fn attach(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
     let builder = Syncer::builder(primary, standby)?.args(args.iter().copied());
     let (syncer, _) = attach_within(primary, builder, BEGUN_WITHIN).await?;
     Ok(syncer)
 }
 
-/// The same with a standby that is restored from what `seed` makes of the primary, and so has its
-/// revisions.
-///
-/// # Errors
-/// If it can't be restored, or the stream has not begun after 30 seconds.
+/// Like [`attach`], but first restores the standby from a `seed` file, so that the standby is
+/// aligned.
 pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<Syncer> {
     let args: &[&str] = match Source::chosen() {
         Source::Raft => &[],
@@ -37,7 +32,8 @@ pub async fn attach_seeded(primary: &Cluster, standby: &mut Cluster) -> Result<S
     attach(primary, standby, &[]).await
 }
 
-/// The options that lead to the client URLs of this primary; a password goes by the environment.
+/// The flags for connecting to the primary's client API. A password must be passed in the
+/// environment.
 pub fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
     let urls = primary.client_endpoints().join(",");
     let mut args = vec![format!("--primary-endpoints={urls}")];
@@ -48,12 +44,12 @@ pub fn primary_args(primary: &Cluster) -> Result<Vec<String>> {
 }
 
 impl Cluster {
-    /// The options for ordered writes to this standby.
+    /// The flags for ordered writes to this standby's peer ports.
     pub fn ordered_args(&self) -> Result<Vec<String>> {
         self.ordered_args_via(&self.peer_urls())
     }
 
-    /// The same through other URLs, such as those of proxies.
+    /// Like `ordered_args`, but through other URLs, such as those of proxies.
     pub fn ordered_args_via(&self, urls: &[String]) -> Result<Vec<String>> {
         let mut args = vec![format!("--standby-peer-urls={}", urls.join(","))];
         if let Some(security) = self.security() {
@@ -63,7 +59,7 @@ impl Cluster {
     }
 }
 
-/// Restores the standby from the file that `seed` writes with these arguments.
+/// Runs `etcd-syncer seed` with `args` and restores the standby from the resulting file.
 pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<()> {
     let folder = Folder::new("seed")?;
     let file = folder.path().join("seed.db");
@@ -79,7 +75,7 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     let output = seed.kill_on_drop(true).output().await;
     let output = output.context("run etcd-syncer seed")?;
     ensure!(output.status.success(), "{output:?}");
-    // It has the primary's users, and asks nobody for a password.
+    // The seed file contains the primary's users, but auth is disabled in it.
     standby.remember_access(false)?;
     standby.restore(&file).await?;
     if standby.security().is_some() {
@@ -89,10 +85,8 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     Ok(())
 }
 
-/// The same as [`attach`] for any program, and for any time; also says how long it took from its start.
-///
-/// # Errors
-/// If the stream has not begun in time.
+/// Like [`attach`], with a custom builder and timeout. Also returns the time from the start of the
+/// process until it was streaming.
 pub async fn attach_within(
     primary: &Cluster,
     builder: SyncerBuilder,
@@ -111,10 +105,7 @@ pub async fn attach_within(
     Ok((syncer, started.elapsed()))
 }
 
-/// The same with two replicas of the program: the first one streams, the other waits.
-///
-/// # Errors
-/// If they do not after 30 seconds.
+/// Like [`attach`], with two instances: the first is active and the second waits for the lock.
 pub async fn attach_pair(
     primary: &Cluster,
     standby: &Cluster,
@@ -128,10 +119,7 @@ pub async fn attach_pair(
     attach_both(primary, both).await
 }
 
-/// The same with these two.
-///
-/// # Errors
-/// If they do not after 30 seconds.
+/// Like `attach_pair`, with custom builders.
 pub async fn attach_both(primary: &Cluster, both: [SyncerBuilder; 2]) -> Result<[Syncer; 2]> {
     let [first, second] = both;
     let urls = [first.peer_url(), second.peer_url()].join(",");
@@ -145,17 +133,14 @@ pub async fn attach_both(primary: &Cluster, both: [SyncerBuilder; 2]) -> Result<
     Ok([first, second])
 }
 
-/// Waits until the program is in this phase.
-///
-/// # Errors
-/// If it is not after 30 seconds.
+/// Waits up to 30 seconds until the instance reports this phase.
 pub async fn wait_phase(syncer: &mut Syncer, phase: &str) -> Result<()> {
     let what = format!("the phase is {phase}");
     let status = syncer.wait_status(&what, BEGUN_WITHIN, |status| status["phase"] == phase);
     status.await.map(drop)
 }
 
-/// Waits until the program is in sync at the primary's present revision; its status then.
+/// Waits until the instance is in sync at the primary's current revision, and returns its status.
 pub async fn wait_in_sync(syncer: &mut Syncer, primary: &Cluster) -> Result<serde_json::Value> {
     let answer = primary.client().await?.get("any", None).await?;
     let revision = answer.header().map(|header| header.revision());

@@ -1,4 +1,4 @@
-//! Where the etcd binaries are.
+//! Locates or installs the etcd binaries, and selects the etcd versions that a test runs on.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, anyhow, bail};
 
-/// A minor release of etcd that is tested against.
+/// A minor version of etcd that the tests cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Version {
     V3_4,
@@ -16,12 +16,12 @@ pub enum Version {
     V3_7,
 }
 
-/// The programs of one etcd release.
+/// The executables of one etcd version.
 #[derive(Clone, Debug)]
 pub struct Binaries {
     pub etcd: PathBuf,
     pub etcdctl: PathBuf,
-    /// From 3.5 on.
+    /// Exists from etcd 3.5 on.
     pub etcdutl: Option<PathBuf>,
     /// The full version that `etcd` reports, such as `3.6.14`.
     pub version: String,
@@ -31,13 +31,13 @@ fn all_wanted() -> bool {
     std::env::var("ETCD_SYNCER_TEST_RELEASES").is_ok_and(|which| which == "all")
 }
 
-/// The first of these cases, and with `ETCD_SYNCER_TEST_RELEASES=all` all of them.
+/// Returns only the first case, unless `ETCD_SYNCER_TEST_RELEASES=all` is set.
 pub fn cases<T>(all: &[T]) -> &[T] {
     if all_wanted() { all } else { &all[..1] }
 }
 
-/// Runs a test on some releases, and with `ETCD_SYNCER_TEST_RELEASES=all` on every one; with
-/// `=3.6` on that one.
+/// Runs a test on the etcd versions in `some`. `ETCD_SYNCER_TEST_RELEASES=all` selects every
+/// version instead, and `=3.6` selects only that version.
 pub async fn on(some: &[Version], test: impl AsyncFn(Version) -> Result<()>) -> Result<()> {
     let named = std::env::var("ETCD_SYNCER_TEST_RELEASES").unwrap_or_default();
     let mut one = Version::ALL.chunks(1).filter(|one| one[0].minor() == named);
@@ -52,10 +52,10 @@ pub async fn on(some: &[Version], test: impl AsyncFn(Version) -> Result<()>) -> 
 }
 
 impl Version {
-    /// All of them, oldest first.
+    /// Oldest first.
     pub const ALL: [Version; 4] = [Self::V3_4, Self::V3_5, Self::V3_6, Self::V3_7];
 
-    /// The release as it is written, such as `3.6`.
+    /// The version as text, such as `3.6`.
     pub fn minor(self) -> &'static str {
         match self {
             Self::V3_4 => "3.4",
@@ -65,11 +65,8 @@ impl Version {
         }
     }
 
-    /// The newest release whose programs are there or can be installed, unless `wanted`, such as
-    /// `3.6`, says which.
-    ///
-    /// # Errors
-    /// If there is none, or none of that name.
+    /// Returns the `wanted` version, such as `3.6`, or by default the newest version that is
+    /// installed or can be installed.
     pub async fn choose(wanted: Option<&str>) -> Result<(Self, Binaries)> {
         let wanted = wanted.map(str::to_owned);
         let look = move || {
@@ -90,22 +87,21 @@ impl Version {
             .context("looking for the etcd binaries panicked")?
     }
 
-    /// The programs of this release.
-    ///
-    /// # Errors
-    /// As [`Binaries::of`].
+    /// See [`Binaries::of`].
     pub fn binaries(self) -> Result<Binaries> {
         Binaries::of(self.minor())
     }
 }
 
 impl Binaries {
-    /// A copy of this etcd in `folder` that calls itself patch release 99, or 9.
+    /// Copies this etcd into `folder` and edits the copy to report patch version 99 (or 9, if the
+    /// original has one digit).
     pub fn of_unknown_patch(mut self, folder: &std::path::Path) -> Result<Self> {
         let (minor, patch) = self.version.rsplit_once('.').context("no patch release")?;
         let unknown = format!("{minor}.{}", "9".repeat(patch.len()));
         let copy = folder.join("etcd");
-        // Not written by this process: a child that inherits the open file would make it "busy".
+        // A separate process writes the copy. If this process did, a concurrently forked child
+        // could inherit the open file, and executing the copy would fail with ETXTBSY.
         let script = r#"LC_ALL=C sed "s/$1/$2/g" "$3" >"$4" && chmod +x "$4""#;
         let mut command = Command::new("sh");
         command.args([
@@ -122,12 +118,12 @@ impl Binaries {
         Ok(self)
     }
 
-    /// The programs of a release such as `3.6` or `3.6.14`, installed first if need be: the first
-    /// call of all may take a minute or two and blocks; later ones in the same process answer at
-    /// once.
+    /// Returns the executables of a version such as `3.6` or `3.6.14`, installing them if
+    /// necessary. The first call may block for a minute or two; the result is cached for the
+    /// process.
     ///
     /// # Errors
-    /// If `tests/etcd/install.sh` can't provide them, with what it wrote to stderr.
+    /// If `tests/etcd/install.sh` fails. The error includes its stderr.
     pub fn of(release: &str) -> Result<Self> {
         type Answers = HashMap<String, Result<Binaries, String>>;
         static ANSWERS: Mutex<Option<Answers>> = Mutex::new(None);

@@ -1,4 +1,4 @@
-//! Certificates for tests: any kind that somebody can have, also wrong ones.
+//! Issues TLS certificates and revocation lists for tests, including deliberately invalid ones.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,16 @@ use rcgen::{
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// A CA that signs whatever it is asked for.
+/// A test CA that signs any request.
 #[derive(Debug)]
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// What a certificate is to say. It is valid for a day, for clients and servers, unless changed.
+/// The contents of a certificate to issue. By default it is valid from yesterday until tomorrow,
+/// for both client and server authentication.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub common_name: String,
-    /// Names and addresses.
+    /// DNS names and IP addresses for the subject alternative name.
     pub hosts: Vec<String>,
     pub for_clients: bool,
     pub for_servers: bool,
@@ -30,7 +31,7 @@ pub struct Wanted {
     pub serial: u64,
 }
 
-/// The files of a certificate and its key.
+/// The paths of a certificate and its private key.
 #[derive(Clone, Debug)]
 pub struct Files {
     pub cert: PathBuf,
@@ -38,7 +39,6 @@ pub struct Files {
 }
 
 impl Wanted {
-    /// A certificate of this common name for these hosts.
     pub fn new(common_name: &str, hosts: &[&str]) -> Self {
         Self {
             common_name: common_name.to_owned(),
@@ -53,10 +53,7 @@ impl Wanted {
 }
 
 impl Authority {
-    /// A new CA.
-    ///
-    /// # Errors
-    /// If no key can be made.
+    /// Creates a self-signed CA.
     pub fn new(name: &str) -> Result<Self> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -66,25 +63,19 @@ impl Authority {
         Ok(Self(CertifiedIssuer::self_signed(params, key)?))
     }
 
-    /// Its own certificate.
+    /// The CA's certificate.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// Writes its own certificate.
-    ///
-    /// # Errors
-    /// If it can't be written.
+    /// Writes the CA's certificate to `path`.
     pub fn write(&self, path: &Path) -> Result<PathBuf> {
         write(path, self.pem().as_bytes())?;
         Ok(path.to_owned())
     }
 
     /// Signs a certificate, and writes it and its new key to `<name>.crt` and `<name>.key`. Each
-    /// file is replaced in one step.
-    ///
-    /// # Errors
-    /// If it can't be made or written.
+    /// file is replaced atomically.
     pub fn issue(&self, wanted: &Wanted, folder: &Path, name: &str) -> Result<Files> {
         let mut params = CertificateParams::default();
         let common_name = wanted.common_name.as_str();
@@ -119,10 +110,8 @@ impl Authority {
         Ok(files)
     }
 
-    /// Writes a list that revokes these serial numbers, in PEM if the file's name says so.
-    ///
-    /// # Errors
-    /// If it can't be made or written.
+    /// Writes a CRL that revokes these serial numbers: in PEM if the file's extension is `pem`,
+    /// otherwise in DER.
     pub fn revoke(&self, serials: &[u64], path: &Path) -> Result<()> {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),

@@ -1,4 +1,4 @@
-//! Connections to etcd as the tests use them.
+//! Creates etcd clients for tests, and keeps the credentials that they need for secured clusters.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,10 +13,10 @@ use tonic::Code;
 
 use super::security::Access;
 
-/// How long one request of a client of [`connect`] may take.
+/// The request timeout of clients from [`connect`].
 pub const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
-/// The program's own way to a standby, logged in like this.
+/// Creates etcd-syncer's own standby client, for tests that call the library directly.
 #[must_use]
 pub fn standby(endpoints: Vec<String>, session: AuthSession) -> Etcd {
     let options = ClusterOptions {
@@ -29,21 +29,20 @@ pub fn standby(endpoints: Vec<String>, session: AuthSession) -> Etcd {
     Etcd::new(etcd_syncer::client::Cluster::new(options, session))
 }
 
-/// What lets the harness into each secured cluster, by endpoint.
+/// The harness's credentials for each secured cluster, by endpoint.
 static ACCESS: Mutex<Option<HashMap<String, Access>>> = Mutex::new(None);
 
-/// From now on [`connect`] gets into `endpoint` like this.
+/// Registers the credentials that [`connect`] uses for `endpoint`.
 pub fn remember_access(endpoint: String, access: Access) {
     let mut known = ACCESS.lock().unwrap_or_else(PoisonError::into_inner);
     known.get_or_insert_default().insert(endpoint, access);
 }
 
-/// A client whose requests go to any of `endpoints`, each limited to 5 seconds, as root if they are
-/// of a secured cluster. The connections are made with the first requests, unless that needs a
-/// password.
+/// Creates a client for `endpoints` with a request timeout of 5 seconds. On a secured cluster it
+/// authenticates as root. It connects lazily, unless it has to log in with a password.
 ///
 /// # Errors
-/// If an endpoint is malformed, or does not take the password.
+/// If an endpoint is malformed or rejects the password.
 pub async fn connect<E: AsRef<str>>(endpoints: &[E]) -> Result<Client> {
     let mut options = ConnectOptions::new()
         .with_connect_timeout(Duration::from_secs(2))
@@ -66,7 +65,7 @@ pub async fn connect<E: AsRef<str>>(endpoints: &[E]) -> Result<Client> {
         })
 }
 
-/// Whether `error` means that no answer came, so that the request may have been done or not.
+/// Whether `error` means that no response arrived, so the request may or may not have been applied.
 pub fn is_unavailable(error: &Error) -> bool {
     if let Error::GRpcStatus(status) = error {
         return matches!(

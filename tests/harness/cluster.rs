@@ -1,4 +1,5 @@
-//! A cluster of real etcd members on the loopback address.
+//! Starts and controls a cluster of real etcd processes, by default on the loopback address. Tests
+//! use it as a primary or a standby, and kill, pause, restart or upgrade its members.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::security::{Login, Security};
 const START_ATTEMPTS: usize = 3;
 const LEADER_WITHIN: Duration = Duration::from_secs(20);
 
-/// How a [`Cluster`] is to be started.
+/// The settings for starting a [`Cluster`].
 #[derive(Clone, Debug)]
 pub struct ClusterBuilder {
     version: Version,
@@ -31,7 +32,7 @@ pub struct ClusterBuilder {
 }
 
 impl ClusterBuilder {
-    /// How many members; 1 unless set.
+    /// The default is 1.
     #[must_use]
     pub fn members(mut self, members: usize) -> Self {
         self.members = members;
@@ -44,76 +45,77 @@ impl ClusterBuilder {
         self
     }
 
-    /// TLS on every URL, and auth. Clients of the harness, and a [`super::Syncer`], get in by
-    /// themselves.
+    /// Enables auth, and TLS on every URL. The harness's clients and a [`super::Syncer`] get
+    /// credentials automatically.
     #[must_use]
     pub fn secured(mut self, login: Login) -> Self {
         self.login = Some(login);
         self
     }
 
-    /// The CA of a secured cluster, if it shares one with another cluster.
+    /// Uses this CA instead of a new one, so that two secured clusters can share it.
     #[must_use]
     pub fn signed_by(mut self, ca: &Arc<Authority>) -> Self {
         self.ca = Some(Arc::clone(ca));
         self
     }
 
-    /// Members whose peer ports have certificates that nobody can verify. Their clients need none.
+    /// Uses self-signed certificates, which cannot be verified, on the peer ports. The client ports
+    /// do not use TLS.
     #[must_use]
     pub fn peer_auto_tls(mut self) -> Self {
         self.flags.peer_auto_tls = true;
         self
     }
 
-    /// Members that listen on this address, not on the loopback one.
+    /// Listens on this address instead of the loopback address.
     #[must_use]
     pub fn on(mut self, address: &str) -> Self {
         self.flags.host = Some(address.to_owned());
         self
     }
 
-    /// More flags for every member, after and thus stronger than those of the harness.
+    /// Adds flags for every member. They come last, so they override those of the harness.
     #[must_use]
     pub fn extra_args<S: Into<String>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
         self.flags.extra.extend(args.into_iter().map(Into::into));
         self
     }
 
-    /// Doesn't wait for the disk: faster, and only a crash of the machine could tell.
+    /// Skips fsync. This is faster, and only a crash of the machine could reveal it.
     #[must_use]
     pub fn no_fsync(mut self) -> Self {
         self.flags.no_fsync = true;
         self
     }
 
-    /// The lowest level that is logged, `info` unless set; `debug`, `warn`, `error` are others.
+    /// One of `debug`, `info` (the default), `warn` or `error`.
     #[must_use]
     pub fn log_level(mut self, level: &str) -> Self {
         level.clone_into(&mut self.flags.log_level);
         self
     }
 
-    /// After how many entries a member writes a snapshot and cuts its log.
+    /// The number of entries after which a member takes a snapshot and compacts its raft log.
     #[must_use]
     pub fn snapshot_count(mut self, entries: u64) -> Self {
         self.flags.snapshot_count = Some(entries);
         self
     }
 
-    /// How many entries a member keeps in its log behind a snapshot. Not for 3.4, whose 5000 are
-    /// fixed: there the start fails.
+    /// The number of entries that a member retains when it compacts its raft log. With etcd 3.4,
+    /// which always retains 5000, the start fails.
     #[must_use]
     pub fn catch_up_entries(mut self, entries: u64) -> Self {
         self.flags.catch_up_entries = Some(entries);
         self
     }
 
-    /// Starts the members on free ports and waits until each answers a linearizable read.
+    /// Starts the members on free ports and waits until each serves a linearizable read.
     ///
     /// # Errors
-    /// If the binaries can't be had or a member does not come up within 30 seconds; the error then
-    /// holds the ends of its log.
+    /// If the binaries are unavailable, or a member is not ready within 30 seconds. The error then
+    /// includes an excerpt of the member's log.
     pub async fn start(self) -> Result<Cluster> {
         if self.members == 0 {
             bail!("a cluster needs a member");
@@ -125,7 +127,7 @@ impl ClusterBuilder {
         self.start_from(binaries).await
     }
 
-    /// The same with other programs than the usual ones of its release.
+    /// Like `start`, but with custom binaries.
     pub async fn start_from(self, binaries: Binaries) -> Result<Cluster> {
         let version = self.version;
         for attempt in 1.. {
@@ -134,7 +136,7 @@ impl ClusterBuilder {
                 Box::pin(cluster.enable_auth()).await?;
                 return Ok(cluster);
             };
-            // Another process was faster: with other ports it will do.
+            // If another process took one of the ports, retry with new ports.
             let unlucky = cluster.members.iter_mut().any(Member::lost_its_port);
             if !unlucky || attempt == START_ATTEMPTS {
                 return Err(error.context(format!("can't start a cluster of etcd {version}")));
@@ -170,11 +172,12 @@ impl ClusterBuilder {
     }
 }
 
-/// A running cluster. Members are named by their index, which stays the same when others are
-/// removed; ports and data stay over restarts. Dropping it kills the members and removes the data.
+/// A running cluster. Members are addressed by an index that stays valid when other members are
+/// removed. Ports and data survive restarts. Dropping the cluster kills the members and deletes the
+/// data.
 #[derive(Debug)]
 pub struct Cluster {
-    // Dropped in this order: processes before their folder.
+    // Field order is drop order: the processes must exit before their directory is deleted.
     pub(super) members: Vec<Member>,
     pub(super) flags: Flags,
     pub(super) initial_cluster: String,
@@ -183,7 +186,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster of one member of `version` with etcd's defaults, to be changed and started.
+    /// Returns a builder for a single-member cluster with etcd's default settings.
     pub fn builder(version: Version) -> ClusterBuilder {
         ClusterBuilder {
             version,
@@ -212,7 +215,7 @@ impl Cluster {
         self.remember_access(true)
     }
 
-    /// Lets the clients of the harness in.
+    /// Registers the harness's credentials for the endpoints of this cluster.
     pub(super) fn remember_access(&self, is_auth_enabled: bool) -> Result<()> {
         let Some(security) = &self.security else {
             return Ok(());
@@ -224,7 +227,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets the clients of the harness in at another URL that leads here, such as a proxy's.
+    /// Registers the harness's credentials for another URL of this cluster, such as a proxy's.
     pub fn admit_at(&self, url: &str) -> Result<()> {
         if let Some(security) = &self.security {
             remember_access(url.to_owned(), security.access(true)?);
@@ -232,12 +235,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Its CA and users, if it is secured.
+    /// The CA and login method, if the cluster is secured.
     pub fn security(&self) -> Option<&Security> {
         self.security.as_deref()
     }
 
-    /// One argument more for each member that starts from now on.
+    /// Adds a flag for every member that starts from now on.
     pub fn add_arg(&mut self, arg: &str) {
         self.flags.extra.push(arg.to_owned());
     }
@@ -250,11 +253,11 @@ impl Cluster {
         self.wait_ready().await
     }
 
-    /// Waits until every member that was started, and not killed or stopped since, answers a
-    /// linearizable read.
+    /// Waits until every started member that is not paused serves a linearizable read.
     ///
     /// # Errors
-    /// If one has ended or does not answer within 30 seconds, with the ends of its log.
+    /// If a member has exited or is not ready within 30 seconds. The error includes an excerpt of
+    /// its log.
     pub async fn wait_ready(&mut self) -> Result<()> {
         for member in &mut self.members {
             if member.is_started() && !member.paused {
@@ -264,12 +267,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Where the members serve clients, such as `http://127.0.0.1:12379`; without removed ones.
+    /// The client URLs, such as `http://127.0.0.1:12379`, of the members that were not removed.
     pub fn client_endpoints(&self) -> Vec<String> {
         self.present().map(Member::client_url).collect()
     }
 
-    /// Where the members serve each other; without removed ones.
+    /// The peer URLs of the members that were not removed.
     pub fn peer_urls(&self) -> Vec<String> {
         self.present().map(Member::peer_url).collect()
     }
@@ -288,31 +291,22 @@ impl Cluster {
         self.members.iter().filter(|member| !member.removed)
     }
 
-    /// How many members were ever started, removed ones included: one more than the last index.
+    /// The number of members ever started, including removed ones: the last index plus one.
     pub fn size(&self) -> usize {
         self.members.len()
     }
 
-    /// A client of all members.
-    ///
-    /// # Errors
-    /// If it can't be made; the connections are only made with the first requests.
+    /// A client for all members. Usually it connects only with the first request.
     pub async fn client(&self) -> Result<Client> {
         connect(&self.client_endpoints()).await
     }
 
-    /// A client of member `i` alone.
-    ///
-    /// # Errors
-    /// If there is no such member.
+    /// A client for member `i` only.
     pub async fn client_of(&self, i: usize) -> Result<Client> {
         connect(&[self.member(i)?.client_url()]).await
     }
 
-    /// The index of the leader, waited for if there is none.
-    ///
-    /// # Errors
-    /// If there is none for 20 seconds.
+    /// Returns the leader's index, waiting up to 20 seconds for an election.
     pub async fn leader(&mut self) -> Result<usize> {
         eventually("the cluster has a leader", LEADER_WITHIN, async || {
             for i in 0..self.members.len() {
@@ -320,7 +314,8 @@ impl Cluster {
                 if member.removed || member.paused || !member.is_running()? {
                     continue;
                 }
-                // A leader that others have replaced, unknown to itself, has no answer here.
+                // A member may still report a former leader, so skip leaders that are paused or
+                // down.
                 let leader = match self.status(i).await {
                     Ok(status) => status.leader(),
                     Err(_) => continue,
@@ -338,10 +333,8 @@ impl Cluster {
         .await
     }
 
-    /// What member `i` says of itself: leader, term, indexes, size.
-    ///
-    /// # Errors
-    /// If it does not answer within a second.
+    /// The status of member `i` (leader, term, indexes, database size), with a timeout of one
+    /// second.
     pub async fn status(&self, i: usize) -> Result<StatusResponse> {
         let mut client = self.client_of(i).await?;
         tokio::time::timeout(Duration::from_secs(1), client.status())
@@ -350,10 +343,7 @@ impl Cluster {
             .with_context(|| format!("member {i} gave no status"))
     }
 
-    /// The id of the cluster, as in every answer's header.
-    ///
-    /// # Errors
-    /// If no member answers.
+    /// The cluster id, as reported in every response header.
     pub async fn cluster_id(&self) -> Result<u64> {
         let list = self.client().await?.member_list().await;
         let list = list.context("can't list the members")?;
@@ -361,10 +351,7 @@ impl Cluster {
         Ok(header.cluster_id())
     }
 
-    /// Runs etcdctl against all members and returns its stdout.
-    ///
-    /// # Errors
-    /// If it fails, with its stderr.
+    /// Runs etcdctl against all members and returns its stdout. An error includes its stderr.
     pub async fn etcdctl(&self, args: &[&str]) -> Result<String> {
         let first = self.members.first().context("the cluster has no member")?;
         let output = tokio::process::Command::new(&first.binaries.etcdctl)
@@ -385,65 +372,47 @@ impl Cluster {
             .with_context(|| format!("the answer of etcdctl {args:?} is not UTF-8"))
     }
 
-    /// Kills member `i` with SIGKILL; nothing happens if it does not run.
-    ///
-    /// # Errors
-    /// If there is no such member or the system can't kill it.
+    /// Kills member `i` with SIGKILL, if it is running.
     pub fn kill(&mut self, i: usize) -> Result<()> {
         self.member_mut(i)?.kill()
     }
 
-    /// Ends member `i` with SIGTERM and waits for it.
-    ///
-    /// # Errors
-    /// If it does not run or does not end within 15 seconds.
+    /// Stops member `i` with SIGTERM and waits up to 15 seconds for it to exit. Fails if it is not
+    /// running.
     pub async fn stop(&mut self, i: usize) -> Result<()> {
         self.member_mut(i)?.stop().await
     }
 
-    /// Starts member `i`, that was killed or stopped, without waiting for it; needed where several
-    /// must be up before one can answer. Same ports, same data.
-    ///
-    /// # Errors
-    /// If it runs or the program can't be run.
+    /// Starts the stopped member `i` with its previous ports and data, without waiting for it. Use
+    /// this when several members must be up before there is a quorum.
     pub fn spawn(&mut self, i: usize) -> Result<()> {
         let (flags, initial) = (self.flags.clone(), self.initial_cluster.clone());
         self.member_mut(i)?.spawn(&flags, &initial, "existing")
     }
 
-    /// Starts member `i` again, killing it first if it runs, and waits until it answers a
-    /// linearizable read.
-    ///
-    /// # Errors
-    /// If it does not come up within 30 seconds, with the ends of its log.
+    /// Restarts member `i`, killing it first if it is running, and waits up to 30 seconds until it
+    /// serves a linearizable read.
     pub async fn restart(&mut self, i: usize) -> Result<()> {
         self.kill(i)?;
         self.spawn(i)?;
         self.member_mut(i)?.wait_ready(READY_WITHIN).await
     }
 
-    /// Like [`Cluster::restart`], but ends it with SIGTERM and goes on with `version`.
-    ///
-    /// # Errors
-    /// As there, and if the binaries can't be had.
+    /// Like [`Cluster::restart`], but stops the member with SIGTERM and restarts it as `version`.
     pub async fn restart_as(&mut self, i: usize, version: Version) -> Result<()> {
         self.spawn_as(i, version).await?;
         self.member_mut(i)?.wait_ready(READY_WITHIN).await
     }
 
-    /// Ends member `i` with SIGTERM if it runs and starts it with `version`, without waiting for
-    /// it: one that checks credentials, or has an alarm, does not answer.
-    ///
-    /// # Errors
-    /// If it does not end, or the binaries can't be had or run.
+    /// Stops member `i` with SIGTERM if it is running, and starts it as `version`. Does not wait,
+    /// because the readiness check fails on a member that has an alarm or requires credentials that
+    /// the harness does not know.
     pub async fn spawn_as(&mut self, i: usize, version: Version) -> Result<()> {
         self.spawn_release(i, version, version.minor()).await
     }
 
-    /// Like [`Cluster::restart_as`], with a patch release such as `3.5.27` of the same minor one.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like [`Cluster::restart_as`], with a patch version such as `3.5.27` of the same minor
+    /// version.
     pub async fn restart_release(&mut self, i: usize, release: &str) -> Result<()> {
         let version = self.member(i)?.version;
         self.spawn_release(i, version, release).await?;
@@ -464,82 +433,51 @@ impl Cluster {
         self.spawn(i)
     }
 
-    /// Stops member `i` with SIGSTOP: its connections stay and nothing answers.
-    ///
-    /// # Errors
-    /// If it does not run.
+    /// Pauses member `i` with SIGSTOP. Its connections stay open, but it does not respond.
     pub fn pause(&mut self, i: usize) -> Result<()> {
         self.member_mut(i)?.set_paused(true)
     }
 
-    /// Lets member `i` go on after [`Cluster::pause`].
-    ///
-    /// # Errors
-    /// If it does not run.
+    /// Resumes member `i` after [`Cluster::pause`].
     pub fn resume(&mut self, i: usize) -> Result<()> {
         self.member_mut(i)?.set_paused(false)
     }
 
-    /// The process of member `i`, for its memory and processor time.
-    ///
-    /// # Errors
-    /// If it does not run.
+    /// The process of the running member `i`, for measuring memory and CPU time.
     pub fn process(&mut self, i: usize) -> Result<&mut Process> {
         self.member_mut(i)?.running()
     }
 
-    /// All that member `i` has logged, over restarts.
-    ///
-    /// # Errors
-    /// If there is no such member or the log can't be read.
+    /// The complete log of member `i`, across restarts.
     pub fn member_logs(&self, i: usize) -> Result<String> {
         self.member(i)?.log()
     }
 
-    /// Host and port at which member `i` serves clients.
-    ///
-    /// # Errors
-    /// If there is no such member.
+    /// The `host:port` at which member `i` serves clients.
     pub fn client_address(&self, i: usize) -> Result<String> {
         Ok(self.member(i)?.client_address())
     }
 
-    /// The full version of the etcd of member `i`, such as `3.6.14`.
-    ///
-    /// # Errors
-    /// If there is no such member.
+    /// The full etcd version of member `i`, such as `3.6.14`.
     pub fn release(&self, i: usize) -> Result<&str> {
         Ok(&self.member(i)?.binaries.version)
     }
 
-    /// Whether the process of member `i` is there.
-    ///
-    /// # Errors
-    /// If there is no such member or the system can't tell.
+    /// A paused member counts as running.
     pub fn is_running(&mut self, i: usize) -> Result<bool> {
         self.member_mut(i)?.is_running()
     }
 
-    /// The data directory of member `i`.
-    ///
-    /// # Errors
-    /// If there is no such member.
     pub fn data_dir(&self, i: usize) -> Result<&std::path::Path> {
         Ok(self.member(i)?.data_dir())
     }
 
-    /// The database file of member `i`, which is in use while the member runs.
-    ///
-    /// # Errors
-    /// If there is no such member.
+    /// The path of member `i`'s bbolt file, which is locked while the member runs.
     pub fn database(&self, i: usize) -> Result<PathBuf> {
         Ok(self.member(i)?.database())
     }
 
-    /// The programs of the oldest member's release.
-    ///
-    /// # Errors
-    /// If there is no member.
+    /// The executables that the oldest member runs.
     pub fn binaries(&self) -> Result<&Binaries> {
         Ok(&self.oldest()?.binaries)
     }

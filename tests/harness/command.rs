@@ -1,4 +1,5 @@
-//! Subcommands of the program that end by themselves.
+//! Runs etcd-syncer's one-shot subcommands, such as `check`, `switch` and `promote`, against a test
+//! standby. Can also kill or block a subcommand at each of its steps.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -16,10 +17,10 @@ use super::binaries::Version;
 use super::cluster::Cluster;
 use super::security::PASSWORD;
 
-/// The name of the stream, unless a test chooses another.
+/// The default stream name in tests.
 pub const STREAM: &str = "test";
 
-/// `etcd-syncer` for the stream of the harness, with what lets it into `standby`.
+/// Builds an `etcd-syncer` command for the default stream, with credentials for `standby`.
 fn program(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Command> {
     program_via(&standby.client_endpoints(), subcommand, standby, args)
 }
@@ -43,20 +44,17 @@ fn program_via(
     Ok(command)
 }
 
-/// Runs it.
-///
-/// # Errors
-/// If it can't be run.
+/// Runs a subcommand and returns its output, whatever its exit code.
 pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Output> {
     let output = program(subcommand, standby, args)?.output().await;
     output.with_context(|| format!("run etcd-syncer {subcommand}"))
 }
 
-/// Runs a verb of a switch-over again and again, and kills it after each step that it says for the
-/// first time, until it gets to the end. Returns the steps, without numbers.
+/// Runs a switchover subcommand repeatedly, and kills it whenever it prints a step for the first
+/// time, until a run completes. Returns the steps with their digits removed.
 ///
 /// # Errors
-/// If it fails, with what it said.
+/// If the subcommand fails. The error includes its stderr.
 pub async fn interrupted(
     subcommand: &str,
     standby: &Cluster,
@@ -90,7 +88,7 @@ pub async fn interrupted(
     }
 }
 
-/// A verb of a switch-over that waits until somebody hears its next step.
+/// A running switchover subcommand that blocks on its stderr until the test reads the next step.
 #[derive(Debug)]
 pub struct Halfway {
     running: Child,
@@ -98,10 +96,7 @@ pub struct Halfway {
     said: String,
 }
 
-/// Runs it until it has said this step.
-///
-/// # Errors
-/// If it ends before, with what it said.
+/// Starts a subcommand and reads its stderr up to `step`. Fails if the subcommand exits earlier.
 pub async fn halfway(
     subcommand: &str,
     standby: &Cluster,
@@ -111,10 +106,7 @@ pub async fn halfway(
     halfway_with(subcommand, standby, args, &[], step).await
 }
 
-/// The same with these environment variables.
-///
-/// # Errors
-/// If it ends before, with what it said.
+/// Like `halfway`, with additional environment variables.
 pub async fn halfway_with(
     subcommand: &str,
     standby: &Cluster,
@@ -141,10 +133,7 @@ pub async fn halfway_with(
 }
 
 impl Halfway {
-    /// Hears it out: whether it succeeded, and all that it said.
-    ///
-    /// # Errors
-    /// If it cannot be heard.
+    /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.
     pub async fn finish(mut self) -> Result<(bool, String)> {
         while let Some(line) = self.lines.next_line().await? {
             self.said += &line;
@@ -153,15 +142,12 @@ impl Halfway {
     }
 }
 
-/// The same with `--json`, which must succeed; its report.
-///
-/// # Errors
-/// If it fails, with what it said.
+/// Runs a subcommand with `--json` and returns its report. Fails unless the subcommand succeeds.
 pub async fn report(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Value> {
     report_via(&standby.client_endpoints(), subcommand, standby, args).await
 }
 
-/// The same through other URLs of the standby, such as a load balancer's.
+/// Like `report`, but through other URLs of the standby, such as a load balancer's.
 pub async fn report_via(
     urls: &[String],
     subcommand: &str,
@@ -175,10 +161,11 @@ pub async fn report_via(
     serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
 }
 
-/// Types each command of etcd and of the program that a message names, as it stands there.
+/// Runs, verbatim and in a shell, each etcd or etcd-syncer command that `message` quotes in
+/// backticks.
 ///
 /// # Errors
-/// If it names none, or one fails.
+/// If the message contains no command, or a command fails.
 pub async fn paste(message: &str) -> Result<()> {
     let commands = message.split('`').skip(1).step_by(2);
     let commands: Vec<&str> = commands.filter(|named| named.starts_with("etcd")).collect();
@@ -192,9 +179,9 @@ pub async fn paste(message: &str) -> Result<()> {
     for command in commands {
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).env("PATH", &path);
-        // Asked for on a terminal.
+        // On a terminal, etcdctl would prompt for the password.
         shell.env("ETCDCTL_PASSWORD", PASSWORD);
-        // No message has a password, so the operator sets it as the process had it.
+        // Messages never contain passwords, so the operator has to set this variable.
         if command.contains("--standby-user=") && !command.contains("--standby-password-file=") {
             shell.env("ETCD_SYNCER_STANDBY_PASSWORD", PASSWORD);
         }
@@ -204,7 +191,8 @@ pub async fn paste(message: &str) -> Result<()> {
     Ok(())
 }
 
-/// Holds what one write says: whoever says more waits until that was heard, and does not get ahead.
+/// Creates a pipe that buffers a single write, so that the writer blocks instead of getting ahead
+/// of the reader.
 fn narrow_pipe() -> Result<(pipe::Receiver, OwnedFd)> {
     let (heard, said) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::DIRECT)?;
     fcntl_setpipe_size(&said, 1)?;

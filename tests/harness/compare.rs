@@ -1,4 +1,5 @@
-//! Whether two clusters hold the same.
+//! Reads the keys and leases of two clusters and compares them. Most tests on real etcd end with
+//! one of these checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,14 +14,14 @@ use super::cluster::Cluster;
 use super::ledger::ledger;
 use super::poll::eventually;
 
-/// Keys with this prefix are the syncer's own: comparisons leave them out.
+/// The prefix of etcd-syncer's metadata keys, which comparisons ignore.
 pub const META_PREFIX: &[u8] = b"-etcd-syncer-meta-/";
 const PAGE: i64 = 1000;
 const ANSWER_BYTES: usize = 512 << 20;
 const SHOWN_DIFFERENCES: usize = 20;
 const SHOWN_BYTES: usize = 64;
 
-/// What a cluster holds under one key.
+/// The value and metadata of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub value: Vec<u8>,
@@ -34,10 +35,9 @@ pub struct Stored {
 /// All keys of a cluster.
 pub type Keys = BTreeMap<Vec<u8>, Stored>;
 
-/// A lease of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseInfo {
-    /// In seconds, as granted.
+    /// In seconds.
     pub granted_ttl: i64,
     pub keys: BTreeSet<Vec<u8>>,
 }
@@ -45,18 +45,13 @@ pub struct LeaseInfo {
 /// All leases of a cluster.
 pub type Leases = BTreeMap<i64, LeaseInfo>;
 
-/// Reads all keys at one revision, in pages of 1000, and returns that revision too.
-///
-/// # Errors
-/// If a page can't be read, be it since the revision was compacted meanwhile.
+/// Reads all keys at the current revision, in pages of 1000, and returns that revision with them.
+/// Fails if the revision is compacted between two pages.
 pub async fn read_keys(client: &Client) -> Result<(i64, Keys)> {
     read_keys_at(client, 0).await
 }
 
-/// The same at a revision; 0 for the last one.
-///
-/// # Errors
-/// As [`read_keys`], and if there is no such revision.
+/// Like [`read_keys`], at `revision`. Zero means the current revision.
 pub async fn read_keys_at(client: &Client, mut revision: i64) -> Result<(i64, Keys)> {
     let mut kv = client.kv_client().max_decoding_message_size(ANSWER_BYTES);
     let mut keys = Keys::new();
@@ -92,10 +87,7 @@ pub async fn read_keys_at(client: &Client, mut revision: i64) -> Result<(i64, Ke
     }
 }
 
-/// Reads all leases with their keys.
-///
-/// # Errors
-/// If a request fails. A lease that ends in between is left out.
+/// Reads all leases with their keys. Omits a lease that expires during the call.
 pub async fn read_leases(client: &Client) -> Result<Leases> {
     let mut lease_client = client.lease_client();
     let listed = lease_client.leases().await.context("can't list leases")?;
@@ -118,11 +110,8 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
     Ok(leases)
 }
 
-/// The same for a standby, without the lock and the contact signal of stream `test`, and answers
-/// to those who asked whether the stream has everything.
-///
-/// # Errors
-/// As [`read_leases`].
+/// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,
+/// the leader contact signal, and its replies to probes of whether the stream has caught up.
 pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     let mut leases = read_leases(client).await?;
     leases.remove(&lease_of("test").0);
@@ -132,8 +121,8 @@ pub async fn read_standby_leases(client: &Client) -> Result<Leases> {
     Ok(leases)
 }
 
-/// One line for each key that only one side has, whose values differ, or that has a lease on the
-/// standby; the syncer's own left out.
+/// Describes each key that exists on only one side, has different values, or has a lease on the
+/// standby. Ignores etcd-syncer's metadata keys.
 pub fn key_differences(primary: &Keys, standby: &Keys) -> Vec<String> {
     let all: BTreeSet<&Vec<u8>> = primary.keys().chain(standby.keys()).collect();
     let foreign = all.into_iter().filter(|key| !key.starts_with(META_PREFIX));
@@ -151,10 +140,8 @@ pub fn key_differences(primary: &Keys, standby: &Keys) -> Vec<String> {
         .collect()
 }
 
-/// What the program knows of the primary's leases.
-///
-/// # Errors
-/// If the standby has no whole ledger.
+/// The primary's leases as recorded in the ledger among the standby's keys. Fails if the ledger is
+/// incomplete.
 pub fn known_leases(standby: &Keys) -> Result<Leases> {
     let record = |key: &[u8]| standby.get(key).map(|found| found.value.clone().into());
     let state = ledger("test", record)?;
@@ -168,7 +155,7 @@ pub fn known_leases(standby: &Keys) -> Result<Leases> {
     Ok(leases.collect())
 }
 
-/// One line for each lease of which the program does not know TTL and keys as the primary has them.
+/// Describes each lease whose TTL or keys differ between the primary and the ledger.
 pub fn lease_differences(primary: &Leases, known: &Leases) -> Vec<String> {
     let all: BTreeSet<&i64> = primary.keys().chain(known.keys()).collect();
     let different = all
@@ -188,10 +175,8 @@ pub fn lease_differences(primary: &Leases, known: &Leases) -> Vec<String> {
         .collect()
 }
 
-/// Succeeds if both clusters hold the same keys with the same values, the syncer's own left out.
-///
-/// # Errors
-/// If not, with the first 20 differences, or if a cluster can't be read.
+/// Checks that both clusters have the same keys and values, apart from etcd-syncer's metadata keys.
+/// The error lists the first 20 differences.
 pub async fn assert_same_keys_and_values(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let (primary_revision, primary) = read_side(primary, "primary").await?;
     let (standby_revision, standby) = read_side(standby, "standby").await?;
@@ -213,9 +198,6 @@ async fn read_side(cluster: &Cluster, side: &str) -> Result<(i64, Keys)> {
 }
 
 /// Waits until [`assert_same_keys_and_values`] succeeds.
-///
-/// # Errors
-/// At the deadline, with the last differences.
 pub async fn wait_same_keys_and_values(
     primary: &Cluster,
     standby: &Cluster,
@@ -227,10 +209,8 @@ pub async fn wait_same_keys_and_values(
     .await
 }
 
-/// The same for the leases: the standby has none, and the program knows those of the primary.
-///
-/// # Errors
-/// If not, with the first 20 differences, or if a cluster can't be read.
+/// Checks that the standby has no client leases, and that the ledger has exactly the primary's
+/// leases. The error lists the first 20 differences.
 pub async fn assert_same_leases(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let standby = standby.client().await?;
     let live = read_standby_leases(&standby).await?;
@@ -241,11 +221,9 @@ pub async fn assert_same_leases(primary: &Cluster, standby: &Cluster) -> Result<
     report(&differences, "leases are not known as the primary has them")
 }
 
-/// Puts a key, for a standby at the primary's revisions: leases without keys wait for the next one.
-/// Its value is new each time, so that no earlier state of the primary is equal.
-///
-/// # Errors
-/// If the primary refuses it.
+/// Writes a key to flush buffered entries: for an aligned standby, leases without keys are written
+/// only with the next revision. The value is random, so the result differs from every earlier state
+/// of the primary.
 pub async fn put_last(primary: &Client) -> Result<()> {
     let value = fastrand::u64(..).to_string();
     primary.kv_client().put("last", value, None).await?;
@@ -253,9 +231,6 @@ pub async fn put_last(primary: &Client) -> Result<()> {
 }
 
 /// Waits until [`assert_same_keys_and_values`] and [`assert_same_leases`] succeed.
-///
-/// # Errors
-/// At the deadline, with the last differences.
 pub async fn wait_same(primary: &Cluster, standby: &Cluster, within: Duration) -> Result<()> {
     put_last(&primary.client().await?).await?;
     eventually("the standby equals the primary", within, async || {
@@ -297,11 +272,8 @@ fn show_bytes(bytes: &[u8]) -> String {
     format!("\"{start}\"... ({} bytes)", bytes.len())
 }
 
-/// Changes the standby in a revision that counts as the stream's own, so that only a comparison of
-/// the keys finds it, as with damage on a disk.
-///
-/// # Errors
-/// If the standby refuses it.
+/// Simulates disk corruption: changes the standby in a transaction that looks like the stream's
+/// own, so that only a comparison of the keys can detect it.
 pub async fn damage_standby(standby: &Client, mut ops: Vec<etcd_client::TxnOp>) -> Result<()> {
     let padding = etcd_syncer::pipeline::reserved::padding_key(super::STREAM);
     ops.push(etcd_client::TxnOp::put(padding.as_ref(), "", None));

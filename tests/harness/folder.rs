@@ -1,19 +1,17 @@
-//! Temporary folders that can be kept for a look.
+//! Temporary directories for the data and logs of test processes, which can be kept for debugging.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-/// A temporary folder, removed on drop unless `ETCD_SYNCER_KEEP=1`; then its path is printed.
+/// A temporary directory that is deleted on drop. With `ETCD_SYNCER_KEEP=1` it is kept and its path
+/// is printed.
 #[derive(Debug)]
 pub struct Folder(TempDir);
 
 impl Folder {
-    /// A new, empty folder whose name begins with `etcd-syncer-<kind>-`.
-    ///
-    /// # Errors
-    /// If it can't be created.
+    /// Creates an empty directory whose name starts with `etcd-syncer-<kind>-`.
     #[allow(clippy::print_stderr, reason = "whoever keeps it looks for it")]
     pub fn new(kind: &str) -> Result<Self> {
         let mut dir = tempfile::Builder::new()
@@ -27,7 +25,6 @@ impl Folder {
         Ok(Self(dir))
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         self.0.path()
     }

@@ -1,4 +1,5 @@
-//! HAProxy with the files of `deploy/haproxy`, in front of two secured clusters.
+//! Runs HAProxy with the configuration from `deploy/haproxy` in front of two secured clusters, for
+//! tests that move clients from one cluster to the other.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,8 +30,8 @@ pub struct Haproxy {
 }
 
 impl Haproxy {
-    /// Configures it for three members of `a` and of `b`, which share a CA, and creates its user in
-    /// `a` with the permissions that the guide lists.
+    /// Configures HAProxy for `a` and `b`, which must have three members each and share a CA.
+    /// Creates HAProxy's user in `a` with the permissions that the guide lists.
     pub async fn configure(a: &Cluster, b: &Cluster) -> Result<Self> {
         let haproxy = Self {
             process: None,
@@ -55,7 +56,7 @@ impl Haproxy {
                 format!("{} {STREAM}", path(&haproxy.state_file())),
             ),
             ("bind :2379", format!("bind {}", haproxy.address)),
-            // It runs as the user of the test.
+            // Run as the test's user.
             (" user haproxy", String::new()),
             (" group haproxy", String::new()),
         ];
@@ -76,7 +77,7 @@ impl Haproxy {
         Ok(haproxy)
     }
 
-    /// Starts it, or stops it and starts it again, without waiting for it.
+    /// Starts or restarts HAProxy, without waiting until it is ready.
     pub fn restart(&mut self) -> Result<()> {
         self.stop();
         let inherited = std::env::var_os("PATH").unwrap_or_default();
@@ -95,7 +96,7 @@ impl Haproxy {
         Ok(())
     }
 
-    /// Stops it with SIGTERM: SIGKILL would leave its script running.
+    /// Stops HAProxy with SIGTERM. SIGKILL would leave its routing script running.
     pub fn stop(&mut self) {
         let Some(mut process) = self.process.take() else {
             return;
@@ -125,7 +126,7 @@ impl Haproxy {
         self.folder.path().join("active")
     }
 
-    /// Its output and that of its script, over restarts.
+    /// The output of HAProxy and its routing script, across restarts.
     pub fn log(&self) -> String {
         read_log(&self.folder.path().join("log")).unwrap_or_default()
     }

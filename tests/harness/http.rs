@@ -1,4 +1,4 @@
-//! A GET request.
+//! A minimal HTTP client for the health, status and metrics endpoints of test processes.
 
 use std::time::Duration;
 
@@ -9,18 +9,13 @@ use tokio::time::timeout;
 
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// What a server answered.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// Status code, such as 200.
     pub status: u16,
     pub body: String,
 }
 
-/// Gets `http://<address><path>`; any status code is an answer.
-///
-/// # Errors
-/// If there is no complete answer within 5 seconds.
+/// Fetches `http://<address><path>` with a timeout of 5 seconds. No status code counts as an error.
 pub async fn get(address: &str, path: &str) -> Result<Response> {
     timeout(WITHIN, exchange(address, path))
         .await
@@ -30,7 +25,7 @@ pub async fn get(address: &str, path: &str) -> Result<Response> {
 
 async fn exchange(address: &str, path: &str) -> Result<Response> {
     let mut stream = TcpStream::connect(address).await.context("can't connect")?;
-    // With HTTP/1.0 the answer ends where the connection does and is never chunked.
+    // An HTTP/1.0 response is never chunked, and ends when the connection closes.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream
         .write_all(request.as_bytes())

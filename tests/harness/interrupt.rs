@@ -1,15 +1,12 @@
-//! Ending early without leaving anything behind, for programs that people run and watch.
+//! Cleans up after Ctrl-C and other termination signals, for the demo and the benchmark.
 
 use std::future::Future;
 
 use anyhow::{Context, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Runs `work` to its end, or until the first SIGINT, SIGTERM or SIGHUP: then `work` is dropped, and
-/// with it every cluster and process it holds, and the answer is none.
-///
-/// # Errors
-/// If signals can't be listened for, and those of `work`.
+/// Runs `work` until it completes or SIGINT, SIGTERM or SIGHUP arrives. On a signal, returns `None`
+/// and drops `work`, which kills every cluster and process that it owns.
 pub async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     let listen = |kind| signal(kind).context("can't listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;

@@ -1,4 +1,5 @@
-//! What the program knows of the primary, read from its own keys in the standby.
+//! Loads the ledger from a standby's metadata keys, so that tests can inspect the stored primary
+//! state.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -9,10 +10,11 @@ use etcd_syncer::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, PrimaryState, ResolverSettings, Rules, Version,
 };
 
-/// The primary's state at the checkpoint of a stream; `record` has what lies under a key.
+/// Loads the primary state at the stream's checkpoint. `record` looks up the value of a standby
+/// key.
 ///
 /// # Errors
-/// If the standby is between two states, or a record is missing or damaged.
+/// If the checkpoint's phase is not `Streaming`, or a record is missing or corrupt.
 pub fn ledger(stream: &str, record: impl Fn(&[u8]) -> Option<Bytes>) -> Result<PrimaryState> {
     let found = record(&reserved::checkpoint_key(stream)).context("no checkpoint")?;
     let checkpoint = Checkpoint::decode(&found)?;
@@ -21,7 +23,7 @@ pub fn ledger(stream: &str, record: impl Fn(&[u8]) -> Option<Bytes>) -> Result<P
     let settings = ResolverSettings {
         digest_key: DigestKey::new(&checkpoint.ledger.digest_key),
         lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-        // Nothing is resolved with them.
+        // Any rules will do, because no entry is resolved.
         rules: Rules::of(Version::new(3, 6, 0))?,
         voters: checkpoint.voters.len(),
     };

@@ -1,6 +1,5 @@
-//! What goes on in a primary with auth while something is done to it: writes of root, some of them
-//! with leases that run out, changes of users, and what a restricted user asks for that releases of
-//! etcd decide differently.
+//! Background load for a primary with auth, used by `Scene`: writes as root, expiring leases, user
+//! changes, and requests of a restricted user whose permission check differs between etcd versions.
 
 use std::time::Duration;
 
@@ -10,26 +9,23 @@ use tokio::task::JoinSet;
 
 use super::cluster::Cluster;
 
-/// Goes on until dropped, over outages; what fails is not repeated.
+/// Runs until dropped, even through outages. Failed requests are not retried.
 #[derive(Debug)]
 pub struct Load {
     _clients: JoinSet<()>,
 }
 
-/// May write the keys from `w` to `x`, and read none.
+/// A user that may write the key range from `w` to `x`, and may read nothing.
 const WRITER: &str = "writer";
-/// On a key that the writer may not write.
+/// A lease attached to a key that the writer may not write.
 const LEASE: i64 = 0x1ea5e;
 const PAUSE: Duration = Duration::from_millis(40);
 const REQUEST_WITHIN: Duration = Duration::from_secs(2);
-/// Revisions that an observer may still want to read.
+/// The number of revisions that compaction retains, because an observer may still read them.
 const KEPT_REVISIONS: i64 = 2_000;
 
 impl Load {
-    /// Makes the users, once for each primary.
-    ///
-    /// # Errors
-    /// If the primary refuses.
+    /// Creates the writer and the lease. Call this once per primary.
     pub async fn prepare(primary: &Cluster) -> Result<()> {
         let mut root = primary.client().await?;
         root.role_add(WRITER).await?;
@@ -45,10 +41,6 @@ impl Load {
         Ok(())
     }
 
-    /// Works on the primary from now on.
-    ///
-    /// # Errors
-    /// If no client can be made.
     pub async fn start(primary: &Cluster) -> Result<Self> {
         let mut clients = JoinSet::new();
         let security = primary.security().context("a primary without auth")?;
@@ -77,10 +69,7 @@ impl Load {
         Ok(Self { _clients: clients })
     }
 
-    /// What the restricted user asks for, each once.
-    ///
-    /// # Errors
-    /// If no client can be made.
+    /// Sends each of the restricted user's requests twice, ignoring rejections.
     pub async fn dare_all(primary: &Cluster) -> Result<()> {
         let security = primary.security().context("a primary without auth")?;
         let options = ConnectOptions::new().with_tls(security.as_user(WRITER)?);
@@ -134,7 +123,8 @@ async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
     Ok(())
 }
 
-/// Some releases let the writer do these, others do not.
+/// Sends one of four transactions. Apart from the plain put, some etcd versions permit them for the
+/// writer and others deny them.
 async fn dare(mut writer: Client, number: u32, seed: u32) -> Result<()> {
     let value = format!("{seed}-{number}");
     let put = |key: &str, options| TxnOp::put(key, value.clone(), options);

@@ -1,4 +1,5 @@
-//! One etcd process of a cluster.
+//! One etcd process of a test `Cluster`: its command line, ports, data directory and readiness
+//! check.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,11 +17,11 @@ use super::ports::free_port;
 use super::process::{Process, read_log};
 use super::security::Security;
 
-/// How long a member may take to answer after it was started.
+/// How long a started member may take to become ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(30);
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 
-/// What every member of a cluster is started with.
+/// The settings shared by all members of a cluster.
 #[derive(Clone, Debug)]
 pub struct Flags {
     pub token: String,
@@ -28,30 +29,29 @@ pub struct Flags {
     pub no_fsync: bool,
     pub snapshot_count: Option<u64>,
     pub catch_up_entries: Option<u64>,
-    /// The address to listen on, if not the loopback one.
+    /// The address to listen on. The default is the loopback address.
     pub host: Option<String>,
     pub peer_auto_tls: bool,
     pub extra: Vec<String>,
 }
 
-/// One member: fixed ports and folder, and the process while it runs.
+/// A member with fixed ports and a fixed data directory, whether or not its process is running.
 #[derive(Debug)]
 pub struct Member {
     pub name: String,
     pub version: Version,
     pub binaries: Binaries,
-    /// Raft member id; known once the member has answered.
+    /// The raft member id, known once the member has been ready.
     pub id: Option<u64>,
-    /// Whether it was taken out of the cluster.
+    /// Whether the member was removed from the cluster.
     pub removed: bool,
-    /// Whether it is stopped by SIGSTOP.
+    /// Whether the process is paused by SIGSTOP.
     pub paused: bool,
-    /// The address that it listens on.
     host: String,
     /// `http` or `https`.
     peer_scheme: &'static str,
     scheme: &'static str,
-    /// Flags with its certificates.
+    /// The TLS flags.
     security: Vec<String>,
     peer_port: u16,
     client_port: u16,
@@ -61,10 +61,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member that is not started yet, with fresh ports.
-    ///
-    /// # Errors
-    /// If there are no free ports.
+    /// Allocates ports for a member, without starting it.
     pub fn new(name: &str, version: Version, binaries: &Binaries, folder: &Path) -> Result<Self> {
         Ok(Self {
             name: name.to_owned(),
@@ -85,10 +82,7 @@ impl Member {
         })
     }
 
-    /// The same with what all members have.
-    ///
-    /// # Errors
-    /// If its certificate can't be made.
+    /// Applies the cluster-wide settings, and issues a certificate if the cluster is secured.
     pub fn set_up(mut self, flags: &Flags, security: Option<&Security>) -> Result<Self> {
         if let Some(host) = &flags.host {
             host.clone_into(&mut self.host);
@@ -100,10 +94,7 @@ impl Member {
         self.secured(security)
     }
 
-    /// The same with TLS on every URL.
-    ///
-    /// # Errors
-    /// If its certificate can't be made.
+    /// Enables TLS on every URL, if `security` is set.
     fn secured(mut self, security: Option<&Security>) -> Result<Self> {
         if let Some(security) = security {
             (self.scheme, self.peer_scheme) = ("https", "https");
@@ -120,26 +111,26 @@ impl Member {
         format!("{}://{}", self.scheme, self.client_address())
     }
 
-    /// Where it keeps its data.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// Where it serves clients, as host and port.
+    /// The `host:port` at which the member serves clients.
     pub fn client_address(&self) -> String {
         format!("{}:{}", self.host, self.client_port)
     }
 
-    /// Its part of `--initial-cluster`.
+    /// The member's entry in `--initial-cluster`.
     pub fn initial(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
-    /// Starts the process. `initial_cluster` and `state` (`new` or `existing`) only matter while
-    /// the member has no data.
+    /// Starts the process. etcd ignores `initial_cluster` and `state` (`new` or `existing`) once
+    /// the member has data.
     ///
     /// # Errors
-    /// If it runs already, the version lacks a flag that is asked for, or the program can't be run.
+    /// If the member is already running, its version does not support a requested flag, or etcd
+    /// cannot be executed.
     pub fn spawn(&mut self, flags: &Flags, initial_cluster: &str, state: &str) -> Result<()> {
         if self.is_running()? {
             bail!("member {} runs already", self.name);
@@ -185,10 +176,7 @@ impl Member {
         Ok(())
     }
 
-    /// Whether the process is there; a paused one is.
-    ///
-    /// # Errors
-    /// If the system can't tell.
+    /// A paused process counts as running.
     pub fn is_running(&mut self) -> Result<bool> {
         match &mut self.process {
             Some(process) => Ok(process.exit_status()?.is_none()),
@@ -196,18 +184,17 @@ impl Member {
         }
     }
 
-    /// Whether it was started and not killed or stopped since; it may have ended by itself.
+    /// Whether the member was started and the harness has not stopped it since. It may have exited
+    /// by itself.
     pub fn is_started(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Waits until the member answers a linearizable read, and learns its id.
-    ///
-    /// # Errors
-    /// If it ends, with the ends of its log, or does not answer in time.
+    /// Waits until the member serves a linearizable read, and records its id. Fails at once, with
+    /// an excerpt of the log, if the process exits.
     pub async fn wait_ready(&mut self, within: Duration) -> Result<()> {
         let what = format!("member {} answers", self.name);
-        // Its own health check costs less than a client that runs into a closed port.
+        // Polling the health endpoint is cheaper than retrying a gRPC client on a closed port.
         let address = self.client_address();
         let healthy = eventually(&what, within, async || {
             if let Some(reason) = self.end()? {
@@ -241,7 +228,7 @@ impl Member {
         Ok(())
     }
 
-    /// How it ended, if it does not run.
+    /// Describes why the member is not running, or returns `None` if it is.
     fn end(&mut self) -> Result<Option<String>> {
         let Some(process) = &mut self.process else {
             return Ok(Some(format!("member {} is not started", self.name)));
@@ -262,17 +249,14 @@ impl Member {
         ))
     }
 
-    /// Whether the process ended since one of its ports was taken.
+    /// Whether the process exited because one of its ports was in use.
     pub fn lost_its_port(&mut self) -> bool {
         let ended = !self.is_running().unwrap_or(true);
         let log = self.process.as_ref().map(Process::log_ends);
         ended && log.is_some_and(|log| log.contains("address already in use"))
     }
 
-    /// Kills the process with SIGKILL; nothing happens if it does not run.
-    ///
-    /// # Errors
-    /// If the system can't kill it.
+    /// Kills the process with SIGKILL, if it is running.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill()?;
@@ -281,10 +265,8 @@ impl Member {
         Ok(())
     }
 
-    /// Ends the process with SIGTERM and waits.
-    ///
-    /// # Errors
-    /// If it does not run or does not end within 15 seconds.
+    /// Stops the process with SIGTERM and waits up to 15 seconds for it to exit. Fails if it is not
+    /// running.
     pub async fn stop(&mut self) -> Result<()> {
         self.running()?.terminate(STOP_WITHIN).await?;
         self.process = None;
@@ -292,10 +274,7 @@ impl Member {
         Ok(())
     }
 
-    /// Stops the process with SIGSTOP, or lets it go on with SIGCONT.
-    ///
-    /// # Errors
-    /// If it does not run.
+    /// Pauses the process with SIGSTOP, or resumes it with SIGCONT.
     pub fn set_paused(&mut self, paused: bool) -> Result<()> {
         let signal = if paused { Signal::STOP } else { Signal::CONT };
         self.running()?.signal(signal)?;
@@ -303,25 +282,19 @@ impl Member {
         Ok(())
     }
 
-    /// The process, for its memory and processor time.
-    ///
-    /// # Errors
-    /// If it was not started, was killed or stopped.
+    /// The process, or an error if the member was never started or has been stopped.
     pub fn running(&mut self) -> Result<&mut Process> {
         self.process
             .as_mut()
             .with_context(|| format!("member {} does not run", self.name))
     }
 
-    /// Its database file.
+    /// The path of the bbolt file.
     pub fn database(&self) -> PathBuf {
         self.data_dir.join("member/snap/db")
     }
 
-    /// All it has logged so far, over restarts.
-    ///
-    /// # Errors
-    /// If the log can't be read.
+    /// The member's complete log, across restarts.
     pub fn log(&self) -> Result<String> {
         read_log(&self.log)
     }
@@ -335,7 +308,7 @@ fn catch_up_flag(version: Version) -> Result<&'static str> {
     }
 }
 
-/// The processor as etcd names it where it asks for consent to run on it.
+/// The CPU architecture under Go's name, which etcd expects in `ETCD_UNSUPPORTED_ARCH`.
 fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "aarch64" => "arm64",

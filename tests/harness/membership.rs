@@ -1,4 +1,4 @@
-//! Members that come, go and lead.
+//! Membership changes and leadership transfer for a test `Cluster`.
 
 use std::time::Duration;
 
@@ -10,45 +10,35 @@ use super::cluster::Cluster;
 use super::member::{Member, READY_WITHIN};
 use super::poll::{Fatal, eventually};
 
-/// etcd refuses changes until all members have been connected for 5 seconds.
+/// etcd rejects membership changes until all members have been connected for 5 seconds.
 const CHANGE_WITHIN: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// The raft member id of member `i`.
-    ///
-    /// # Errors
-    /// If there is no such member.
     pub fn member_id(&self, i: usize) -> Result<u64> {
         let id = self.member(i)?.id;
         id.with_context(|| format!("the id of member {i} is not known"))
     }
 
-    /// The members as the cluster lists them, learners and those not started included.
-    ///
-    /// # Errors
-    /// If no member answers.
+    /// The cluster's member list, including learners and unstarted members.
     pub async fn member_list(&self) -> Result<Vec<etcd_client::Member>> {
         let list = self.client().await?.member_list().await;
         Ok(list.context("can't list the members")?.members().to_vec())
     }
 
-    /// Adds a learner at `peer_url`, or several with commas, without starting anything there, and
-    /// returns its member id.
+    /// Adds a learner with `peer_url`, which may be a comma-separated list, and returns its member
+    /// id. Starts no process.
     ///
-    /// # Errors
-    /// If the cluster still refuses after 20 seconds. For the 5 seconds after a start or an outage
-    /// a cluster of several members does so, unless started with `--strict-reconfig-check=false`.
+    /// Retries for 20 seconds: a cluster of several members rejects the request for 5 seconds after
+    /// a start or an outage, unless it runs with `--strict-reconfig-check=false`.
     pub async fn add_learner(&self, peer_url: &str) -> Result<u64> {
         self.add(peer_url, MemberAddOptions::new().with_is_learner())
             .await
             .with_context(|| format!("can't add the learner {peer_url}"))
     }
 
-    /// Adds a voting member of the oldest member's version, starts it, waits until it answers, and
+    /// Adds and starts a voting member of the oldest member's version, waits until it is ready, and
     /// returns its index.
-    ///
-    /// # Errors
-    /// If the cluster still refuses after 20 seconds or the member does not come up within 30.
     pub async fn add_member(&mut self) -> Result<usize> {
         let index = self.join(MemberAddOptions::new()).await?;
         self.remember_access(true)?;
@@ -56,10 +46,8 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Adds a learner that is an etcd, and starts it. It serves next to nothing.
-    ///
-    /// # Errors
-    /// If the cluster still refuses after 20 seconds.
+    /// Adds and starts a real etcd as a learner. Does not wait for it, because a learner rejects
+    /// most requests.
     pub async fn add_etcd_learner(&mut self) -> Result<()> {
         let joining = self.join(MemberAddOptions::new().with_is_learner());
         joining.await.map(drop)
@@ -77,7 +65,7 @@ impl Cluster {
             .with_context(|| format!("can't add member {name}"))?;
         let mut initial = vec![member.initial()];
         for other in self.member_list().await? {
-            // One that has not been started has no name yet.
+            // An unstarted member has no name yet.
             if other.id() != id && !other.name().is_empty() {
                 let urls = other.peer_urls().iter();
                 initial.extend(urls.map(|url| format!("{}={url}", other.name())));
@@ -106,18 +94,15 @@ impl Cluster {
         .await
     }
 
-    /// Takes the member with this raft id, a learner or a voter, out of the cluster. If it is one
-    /// of the harness's own, its process is killed.
-    ///
-    /// # Errors
-    /// If there is no such member, or the cluster still refuses after 20 seconds.
+    /// Removes the learner or voter with this raft id, retrying for 20 seconds. If the member is
+    /// one of this cluster's etcd processes, kills it.
     pub async fn remove_member(&mut self, id: u64) -> Result<()> {
         let mut client = self.client().await?;
         let mut attempts = 0;
         eventually("the cluster lets a member go", CHANGE_WITHIN, async || {
             attempts += 1;
             match client.member_remove(id).await {
-                // The answer to an earlier attempt was lost.
+                // The response to an earlier attempt was lost.
                 Err(Error::GRpcStatus(status))
                     if status.code() == Code::NotFound && attempts > 1 =>
                 {
@@ -140,10 +125,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the learner with this raft id a voter.
-    ///
-    /// # Errors
-    /// If it is still not in sync with the leader after 20 seconds.
+    /// Promotes the learner with this raft id to a voter. Retries for 20 seconds, because etcd
+    /// rejects the request until the learner has caught up with the leader.
     pub async fn promote(&self, id: u64) -> Result<()> {
         let mut client = self.client().await?;
         eventually("the learner is promoted", CHANGE_WITHIN, async || {
@@ -154,10 +137,7 @@ impl Cluster {
         .with_context(|| format!("can't promote member {id:x}"))
     }
 
-    /// Makes member `i` the leader and waits until it is.
-    ///
-    /// # Errors
-    /// If it is not after 20 seconds.
+    /// Transfers leadership to member `i` and waits up to 20 seconds for the result.
     pub async fn move_leader(&mut self, i: usize) -> Result<()> {
         let id = self.member_id(i)?;
         eventually("the leadership moves", CHANGE_WITHIN, async || {
@@ -165,7 +145,7 @@ impl Cluster {
             if leader == i {
                 return Ok(());
             }
-            // Only the leader takes this request.
+            // Only the leader accepts this request.
             self.client_of(leader).await?.move_leader(id).await?;
             let now = self.leader().await?;
             anyhow::ensure!(now == i, "the leader is member {now}");

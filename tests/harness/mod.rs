@@ -1,7 +1,8 @@
-//! Real etcd clusters, the real `etcd-syncer` process and random work, for tests.
+//! The shared test harness: real etcd clusters and ZooKeeper ensembles, the real `etcd-syncer`
+//! process, certificates, proxies, random workloads, and comparisons of a primary with its standby.
 //!
-//! A test binary takes this in with `mod harness;` or, from a folder of its own,
-//! `#[path = "../harness/mod.rs"] mod harness;`.
+//! A test binary includes it with `mod harness;` or, from its own directory, with `#[path =
+//! "../harness/mod.rs"] mod harness;`.
 //!
 //! ```ignore
 //! let primary = Cluster::builder(Version::V3_6).members(3).start().await?;
@@ -11,10 +12,9 @@
 //! wait_same_keys_and_values(&primary, &standby, Duration::from_secs(30)).await?;
 //! ```
 //!
-//! What a test starts, its end takes away: dropping a [`Cluster`] or a [`Syncer`] kills the
-//! processes and removes their folder, also when the test panics. With `ETCD_SYNCER_KEEP=1` the
-//! folder with data and logs stays and its path is printed. Only a test process that is itself
-//! killed by SIGKILL leaves its etcd processes behind.
+//! Dropping a [`Cluster`] or a [`Syncer`] kills its processes and deletes its directory, even when
+//! the test panics. With `ETCD_SYNCER_KEEP=1` the directory with data and logs is kept and its path
+//! is printed. etcd processes are left behind only if the test process is killed with SIGKILL.
 
 #![allow(
     dead_code,

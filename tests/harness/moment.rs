@@ -1,4 +1,5 @@
-//! Whether a standby holds what its primary had at the revision of the checkpoint, while both go on.
+//! Checks prefix consistency while replication is running: compares the standby with the primary's
+//! keys at the checkpoint's revision. The `Observer` calls this every second.
 
 use anyhow::{Context, Result};
 use etcd_syncer::ledger::checkpoint::{Checkpoint, Phase};
@@ -8,13 +9,13 @@ use super::client::connect;
 use super::command::STREAM;
 use super::compare::{key_differences, read_keys, read_keys_at};
 
-/// What a look at both sides found.
+/// The result of one comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// At this revision.
+    /// The clusters are equal at this revision of the primary.
     Equal(i64),
     Different(String),
-    /// One of them can't be read, or has forgotten that revision.
+    /// A cluster is unreachable, or the primary has compacted the revision.
     Unknown(String),
 }
 
@@ -38,7 +39,8 @@ async fn compare(primary: &[String], standby: &[String]) -> Result<Moment> {
     let revision = checkpoint.revision.0;
     let there = read_keys_at(&connect(primary).await?, revision).await;
     let (_, there) = match there {
-        // It was asked after the standby, for what it has committed.
+        // The primary was read after the standby, and linearizably, so it must have reached any
+        // revision that the standby got from it.
         Err(error) if format!("{error:#}").contains("future revision") => {
             let missing = format!("the primary has not reached revision {revision}");
             return Ok(Moment::Different(missing));

@@ -1,4 +1,5 @@
-//! Looks every second at what the program says, and at whether it is true.
+//! A background check that "in sync" is true: every second it compares the two clusters and reads
+//! what etcd-syncer reports.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,10 +16,10 @@ use super::moment::{Moment, look};
 use super::syncer::Syncer;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// What was proven before a change may be said for so long after it.
+/// How long an instance may keep reporting "in sync" after the clusters have diverged.
 const STALE_MAX: Duration = Duration::from_secs(6);
 
-/// Fails its test if the program says "in sync" of a standby that is different.
+/// Fails the test if etcd-syncer reports "in sync" while the standby differs from the primary.
 #[derive(Debug)]
 pub struct Observer {
     primary: Arc<Mutex<Vec<String>>>,
@@ -26,7 +27,7 @@ pub struct Observer {
     watching: JoinHandle<Result<Seen>>,
 }
 
-/// How many seconds were so.
+/// The number of samples, about one per second, with each result.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     pub in_sync: usize,
@@ -34,12 +35,12 @@ pub struct Seen {
     pub equal: usize,
     pub different: usize,
     pub unknown: usize,
-    /// What was seen, where it changed.
+    /// A timeline of the samples whose result differed from the previous one.
     pub story: String,
 }
 
 impl Observer {
-    /// Watches from now on, also while processes end and start.
+    /// Starts sampling. Sampling continues across restarts of the processes.
     pub fn start(primary: &Cluster, standby: &Cluster, syncer: &Syncer) -> Self {
         let urls = Arc::new(Mutex::new(primary.client_endpoints()));
         let stop = CancellationToken::new();
@@ -56,16 +57,17 @@ impl Observer {
         }
     }
 
-    /// The primary has other members now.
+    /// Updates the primary's endpoints after a membership change.
     pub fn follow(&self, primary: &Cluster) {
         let mut urls = self.primary.lock().unwrap_or_else(PoisonError::into_inner);
         *urls = primary.client_endpoints();
     }
 
-    /// Ends, and says what was seen.
+    /// Stops sampling and returns the counts.
     ///
     /// # Errors
-    /// If the program said "in sync" of a standby that was different, with the story so far.
+    /// If etcd-syncer reported "in sync" while the standby differed. The error includes the
+    /// timeline.
     pub async fn finish(self) -> Result<Seen> {
         self.stop.cancel();
         self.watching.await.context("the observer panicked")?
@@ -91,7 +93,8 @@ async fn watch(
     Ok(judge.seen)
 }
 
-/// When the program last had a proof, if it says "in sync", and its words.
+/// Returns the time of the instance's last verification if it reports "in sync", and the body of
+/// `/insync`.
 async fn ask(address: &str) -> (Option<Instant>, String) {
     let answers = async {
         let said = http::get(address, "/insync").await?;
@@ -115,7 +118,7 @@ async fn ask(address: &str) -> (Option<Instant>, String) {
 struct Judge {
     began: Instant,
     different_since: Option<Instant>,
-    /// What was said after the last look.
+    /// The verification time that the instance reported after the previous comparison.
     claim: Option<Instant>,
     told: String,
     seen: Seen,
@@ -147,7 +150,7 @@ impl Judge {
             Moment::Different(_) => {
                 self.seen.different += 1;
                 let since = *self.different_since.get_or_insert(now);
-                // It was different before that proof, and after it.
+                // The clusters differed both before and after the reported verification.
                 let is_false = before.is_some_and(|proven| proven > since);
                 let is_stale =
                     before.is_some() && began.saturating_duration_since(since) > STALE_MAX;
@@ -164,7 +167,7 @@ impl Judge {
     fn tell(&mut self, moment: &Moment, in_sync: bool, said: &str) {
         self.seen.in_sync += usize::from(in_sync);
         self.seen.not_in_sync += usize::from(!in_sync);
-        // Figures change all the time.
+        // Leave out the numbers, which change with every sample.
         let kind = match moment {
             Moment::Equal(_) => "equal",
             Moment::Different(_) => "different",

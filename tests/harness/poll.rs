@@ -1,11 +1,11 @@
-//! Waiting for something to become true.
+//! Polls a condition until it holds or a deadline passes. Tests use this instead of fixed sleeps.
 
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// An error after which trying again is pointless: [`eventually`] returns it at once.
+/// An error that makes retrying pointless: [`eventually`] returns it immediately.
 #[derive(Debug)]
 pub struct Fatal(String);
 
@@ -24,15 +24,15 @@ impl std::fmt::Display for Fatal {
 
 impl std::error::Error for Fatal {}
 
-/// The longest pause after an attempt that took long.
+/// The longest pause after a slow attempt.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// Repeats `attempt` until it succeeds, with pauses that grow from 5 to 200 ms, and are longer than the
-/// attempts.
+/// Retries `attempt` until it succeeds. The pause grows from 5 to 200 ms; after a slow attempt it
+/// is twice the attempt's duration, up to one second.
 ///
 /// # Errors
-/// At the deadline, naming `what` was waited for and the last attempt's error; a [`Fatal`] error of
-/// an attempt at once.
+/// At the deadline, with `what` and the last attempt's error. A [`Fatal`] error is returned
+/// immediately.
 pub async fn eventually<T>(
     what: &str,
     within: Duration,
@@ -53,7 +53,7 @@ pub async fn eventually<T>(
                 return Err(last.context(format!("still waiting until {what} after {within:?}")));
             }
         }
-        // Who is waited for needs the processors, too.
+        // Leave CPU time for the process that the test is waiting for.
         let rest = pause.max((2 * began.elapsed()).min(REST_MAX));
         if Instant::now() + rest >= deadline {
             return Err(last.context(format!("still waiting until {what} after {within:?}")));

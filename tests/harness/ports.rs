@@ -1,4 +1,4 @@
-//! Ports on the loopback address that nobody uses.
+//! Allocates free TCP ports on the loopback address for test processes.
 
 use std::collections::HashSet;
 use std::net::{Ipv4Addr, TcpListener};
@@ -6,15 +6,12 @@ use std::sync::Mutex;
 
 use anyhow::{Result, anyhow, bail};
 
-/// Below the range from which Linux takes ports for outgoing connections and for listeners without
-/// a port of their own, so that a port stays free while a member that owns it is down.
+/// Below Linux's ephemeral port range, so that the kernel does not assign a member's port to
+/// another socket while the member is down.
 const CANDIDATES: std::ops::Range<u16> = 10_240..32_768;
 
-/// A port that was free on 127.0.0.1 a moment ago and is not handed out again in this process.
-/// Another process can still take it: whoever starts a server on it must be ready for that.
-///
-/// # Errors
-/// If no free port was found in 1000 tries.
+/// Returns a port that is currently free on 127.0.0.1 and that this process has not returned
+/// before. Another process can still take it, so the caller must expect a bind to fail.
 pub fn free_port() -> Result<u16> {
     static HANDED_OUT: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
     let mut handed_out = HANDED_OUT

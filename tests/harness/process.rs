@@ -1,4 +1,5 @@
-//! A child process with a log file, signals and a sure end.
+//! A child process with a log file, signals and resource measurements. The harness runs etcd,
+//! etcd-syncer and every other server through it.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -10,8 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::poll::eventually;
 
-/// A child process whose stdout and stderr are appended to a log file. Killed and waited for on
-/// drop.
+/// A child process whose stdout and stderr are appended to a log file. Dropping it kills and reaps
+/// the process.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -22,10 +23,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `command`; `name` stands for it in errors.
-    ///
-    /// # Errors
-    /// If the log file can't be opened or the program can't be run.
+    /// Starts `command`. `name` identifies the process in errors.
     pub fn spawn(name: &str, mut command: Command, log: &Path) -> Result<Self> {
         let file = OpenOptions::new()
             .create(true)
@@ -51,15 +49,11 @@ impl Process {
         })
     }
 
-    /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// How the process ended, or none while it runs.
-    ///
-    /// # Errors
-    /// If the system can't tell.
+    /// Returns `None` while the process is running.
     pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         if self.exited.is_none() {
             self.exited = self
@@ -70,23 +64,17 @@ impl Process {
         Ok(self.exited)
     }
 
-    /// Sends a signal.
-    ///
-    /// # Errors
-    /// If the process has ended.
+    /// Fails if the process has exited.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if let Some(status) = self.exit_status()? {
             bail!("{} has ended with {status}: no {signal:?} sent", self.name);
         }
-        // Not reaped yet, so the id still belongs to this process.
+        // The process is not reaped yet, so its pid cannot have been reused.
         kill_process(Pid::from_child(&self.child), signal)
             .with_context(|| format!("can't send {signal:?} to {}", self.name))
     }
 
-    /// Waits for the process to end by itself.
-    ///
-    /// # Errors
-    /// If it still runs at the deadline.
+    /// Waits for the process to exit by itself.
     pub async fn wait_exit(&mut self, within: Duration) -> Result<ExitStatus> {
         let what = format!("{} ends", self.name);
         eventually(&what, within, async || {
@@ -95,21 +83,16 @@ impl Process {
         .await
     }
 
-    /// Sends SIGTERM, wakes the process if it is stopped, and waits for its end.
-    ///
-    /// # Errors
-    /// If it had ended before or still runs at the deadline.
+    /// Sends SIGTERM, resumes the process if it is paused, and waits for it to exit. Fails if it
+    /// had already exited.
     pub async fn terminate(&mut self, within: Duration) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
-        // One that was not stopped may have ended already.
+        // A process that was not paused may have exited already.
         let _ended = self.signal(Signal::CONT);
         self.wait_exit(within).await
     }
 
-    /// Kills the process with SIGKILL and waits for its end; nothing happens if it has ended.
-    ///
-    /// # Errors
-    /// If the system can't kill it.
+    /// Kills the process with SIGKILL, if it is running, and waits for it to exit.
     pub fn kill(&mut self) -> Result<ExitStatus> {
         if let Some(status) = self.exit_status()? {
             return Ok(status);
@@ -125,16 +108,13 @@ impl Process {
         Ok(status)
     }
 
-    /// What this and earlier processes with the same log file wrote to stdout and stderr.
-    ///
-    /// # Errors
-    /// If the log file can't be read.
+    /// The whole log file, including the output of earlier processes that used it.
     pub fn log(&self) -> Result<String> {
         read_log(&self.log)
     }
 
-    /// What this process wrote, shortened to its first 5 and last 25 lines: some programs say what
-    /// is wrong first and then how they are to be used.
+    /// The first 5 and last 25 lines of this process's output. The first lines matter because some
+    /// programs print an error followed by a long usage text.
     pub fn log_ends(&self) -> String {
         let own = match fs::read(&self.log) {
             Ok(bytes) => {
@@ -151,10 +131,7 @@ impl Process {
         format!("{}\n...\n{}", first.join("\n"), last.join("\n"))
     }
 
-    /// The most memory the running process has had resident so far, in bytes.
-    ///
-    /// # Errors
-    /// If the process has ended.
+    /// The peak resident set size so far. Fails if the process has exited.
     pub fn peak_rss_bytes(&self) -> Result<u64> {
         let status = self.proc_file("status")?;
         let kib: u64 = status
@@ -166,13 +143,10 @@ impl Process {
         Ok(kib * 1024)
     }
 
-    /// The processor time the process has used so far, user and system, in seconds.
-    ///
-    /// # Errors
-    /// If the process has ended and was waited for.
+    /// The user and system CPU time so far. Fails if the process has been reaped.
     pub fn cpu_seconds(&self) -> Result<f64> {
         let stat = self.proc_file("stat")?;
-        // The program's name, in parentheses, can hold spaces; what follows are numbers.
+        // The command name, in parentheses, can contain spaces; the fields after it cannot.
         let ticks: Option<u64> = stat.rsplit_once(") ").and_then(|(_, rest)| {
             let mut fields = rest.split(' ').skip(11);
             let user: u64 = fields.next()?.parse().ok()?;
@@ -198,10 +172,7 @@ impl Drop for Process {
     }
 }
 
-/// A whole log file; empty if nothing was written yet.
-///
-/// # Errors
-/// If it is there and can't be read.
+/// Reads a whole log file. A missing file counts as empty.
 pub fn read_log(path: &Path) -> Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),

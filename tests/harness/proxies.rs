@@ -1,4 +1,5 @@
-//! What may stand between the program and a cluster.
+//! Proxies that tests put between etcd-syncer and a cluster: etcd's gRPC proxy and a rate-limited
+//! TCP connection.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,16 +15,16 @@ use tokio_util::task::AbortOnDropHandle;
 use super::folder::Folder;
 use super::{Cluster, Process, connect, eventually, free_port};
 
-/// `etcd grpc-proxy`, which sends each request to the next of its endpoints.
+/// `etcd grpc-proxy`, which distributes requests round-robin over its endpoints.
 pub struct GrpcProxy {
     pub url: String,
-    // Dropped before the folder.
+    // Dropped before the directory.
     _process: Process,
     _folder: Folder,
 }
 
 impl GrpcProxy {
-    /// In front of all members of a cluster without TLS.
+    /// Starts a proxy in front of all members of a cluster without TLS.
     pub async fn start(cluster: &Cluster, args: &[&str]) -> Result<Self> {
         let (folder, address) = (Folder::new("proxy")?, format!("127.0.0.1:{}", free_port()?));
         let mut command = Self::command(cluster, &address, folder.path())?;
@@ -41,7 +42,7 @@ impl GrpcProxy {
         })
     }
 
-    /// The command that runs one at `address`.
+    /// The command that runs a proxy at `address`.
     pub fn command(cluster: &Cluster, address: &str, data_dir: &Path) -> Result<Command> {
         let mut command = Command::new(&cluster.binaries()?.etcd);
         command
@@ -54,7 +55,7 @@ impl GrpcProxy {
     }
 }
 
-/// Forwards each connection at a limited rate. Dropping it closes them.
+/// A TCP proxy that limits the rate of each connection. Dropping it closes the connections.
 pub struct SlowLink {
     pub url: String,
     _task: AbortOnDropHandle<()>,
@@ -78,7 +79,7 @@ impl SlowLink {
     }
 }
 
-/// The end of one direction closes the connection, which both ends see.
+/// When either direction ends, closes the connection for both peers.
 async fn carry(near: TcpStream, target: String, rate: u32) -> Result<()> {
     let far = TcpStream::connect(target).await?;
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());

@@ -1,4 +1,5 @@
-//! Brings a cluster back from a saved snapshot, from copied files, or from a single member.
+//! Backup and recovery of a test `Cluster`: from a snapshot, from a copy of a data directory, or
+//! with `--force-new-cluster`.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,19 +12,13 @@ use super::ports::free_port;
 use super::process::Process;
 
 impl Cluster {
-    /// Ends all members, replaces their data by that of a snapshot, and starts them again with the
-    /// same names, URLs and token.
-    ///
-    /// # Errors
-    /// If a member does not end, or the snapshot can't be restored.
+    /// Stops all members, restores their data from a snapshot, and restarts them with the same
+    /// names, URLs and token.
     pub async fn restore(&mut self, saved: &Path) -> Result<()> {
         self.restore_with(saved, &[]).await
     }
 
-    /// The same with more arguments.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like `restore`, with additional arguments for `snapshot restore`.
     pub async fn restore_with(&mut self, saved: &Path, args: &[&str]) -> Result<()> {
         for i in 0..self.size() {
             self.stop(i).await?;
@@ -55,9 +50,6 @@ impl Cluster {
     }
 
     /// Saves a snapshot of member `i`.
-    ///
-    /// # Errors
-    /// If it sends none.
     pub async fn save(&self, i: usize, to: &Path) -> Result<()> {
         let mut parts = self.client_of(i).await?.snapshot().await?;
         let mut database = Vec::new();
@@ -68,29 +60,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Copies the files of member `i`, which runs or not, as a backup does.
-    ///
-    /// # Errors
-    /// If they can't be copied.
+    /// Copies the data directory of member `i`, running or not, as a file-level backup would.
     pub fn copy_files(&self, i: usize, to: &Path) -> Result<()> {
         copy(self.data_dir(i)?, to)
     }
 
-    /// Puts such a copy in the place of the files of member `i`, which does not run.
-    ///
-    /// # Errors
-    /// If they can't be copied.
+    /// Replaces the data directory of the stopped member `i` with a copy from `copy_files`.
     pub fn put_back(&self, i: usize, from: &Path) -> Result<()> {
         let files = self.data_dir(i)?;
         std::fs::remove_dir_all(files)?;
         copy(from, files)
     }
 
-    /// Runs a copy of member `i` beside it, which does not know that it is one: with the same ids,
-    /// and at ports of its own.
-    ///
-    /// # Errors
-    /// If it can't be run.
+    /// Runs a second etcd on a copy of member `i`'s data directory. It has the same member and
+    /// cluster ids, but listens on other ports.
     pub fn run_copy(&self, i: usize, files: &Path) -> Result<Process> {
         let original = self.member(i)?;
         let mut command = Command::new(&original.binaries.etcd);
@@ -111,10 +94,7 @@ impl Cluster {
         Process::spawn("a copy", command, &files.with_extension("log"))
     }
 
-    /// Ends all members, and makes a cluster of member `i` alone.
-    ///
-    /// # Errors
-    /// If it does not come up within 30 seconds, with the ends of its log.
+    /// Kills all members, and restarts member `i` as a single-member cluster.
     pub async fn force_new_cluster(&mut self, i: usize) -> Result<()> {
         for member in 0..self.size() {
             self.kill(member)?;

@@ -1,5 +1,5 @@
-//! A primary with auth that is at work, its standby, the program between them, and an observer: for
-//! whatever may be done to a primary.
+//! A complete setup for tests that change or disrupt the primary: a secured primary under load, its
+//! standby, etcd-syncer, and an `Observer`.
 
 use std::time::Duration;
 
@@ -27,19 +27,16 @@ pub struct Scene {
     load: Option<Load>,
 }
 
-/// How it came out, in the end with both sides equal.
+/// The outcome of a test. In both cases the clusters are equal at the end.
 #[derive(Debug)]
 pub enum End {
     Equal(Seen),
-    /// The stream had halted, or the process had ended, and what it said was done.
+    /// The stream halted or the instance exited with this message, and the suggested remedy worked.
     Halted(String, Seen),
 }
 
 impl Scene {
-    /// Starts everything, and waits until the standby is in sync.
-    ///
-    /// # Errors
-    /// If it is not after a minute.
+    /// Starts all processes and waits until the standby is in sync.
     pub async fn begin(
         primary: ClusterBuilder,
         standby: ClusterBuilder,
@@ -53,7 +50,7 @@ impl Scene {
         Load::prepare(&primary).await?;
         let builder = Syncer::builder(&primary, &standby)?
             .args(primary_args(&primary)?)
-            // These tests ask for much of a machine, and not about the lock.
+            // These tests load the machine heavily, and the lock is not under test.
             .args(["--lock-ttl=1m"])
             .args(args.iter().copied());
         let (syncer, _) = Box::pin(attach_within(&primary, builder, BEGUN_WITHIN)).await?;
@@ -70,45 +67,34 @@ impl Scene {
         Ok(scene)
     }
 
-    /// Waits until the program says so.
-    ///
-    /// # Errors
-    /// If it does not within a minute and a half.
+    /// Waits up to 90 seconds until the instance reports "in sync".
     pub async fn wait_in_sync(&mut self) -> Result<()> {
         let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
         let waiting = self.syncer.wait_status("in sync", SETTLED_WITHIN, in_sync);
         waiting.await.map(drop)
     }
 
-    /// Writes nothing any more.
+    /// Stops the load.
     pub fn rest(&mut self) {
         self.load = None;
     }
 
-    /// Writes again, to the members that there are now.
-    ///
-    /// # Errors
-    /// If no client can be made.
+    /// Restarts the load on the primary's current members.
     pub async fn work(&mut self) -> Result<()> {
         self.observer.follow(&self.primary);
         self.load = Some(Load::start(&self.primary).await?);
         Ok(())
     }
 
-    /// Ends the process, so that entries wait.
-    ///
-    /// # Errors
-    /// If it does not end by itself within 20 seconds.
+    /// Stops the instance with SIGTERM, so that a backlog builds up.
     pub async fn leave(&mut self) -> Result<()> {
         self.syncer.terminate()?;
         self.syncer.wait_exit(Duration::from_secs(20)).await?;
         Ok(())
     }
 
-    /// Adds the learner again if the primary does not have it any more, and starts the process.
-    ///
-    /// # Errors
-    /// If the primary refuses.
+    /// Adds the learner again if it is no longer a member of the primary, and restarts the
+    /// instance.
     pub async fn add_again(&mut self) -> Result<()> {
         let url = self.syncer.peer_url();
         let members = self.primary.member_list().await?;
@@ -118,12 +104,12 @@ impl Scene {
         self.syncer.respawn()
     }
 
-    /// Waits until both sides are equal, users and leases too. If the stream halts instead, does what
-    /// it says first.
+    /// Waits until both clusters are equal, including users and leases. If the stream halts
+    /// instead, applies the remedy that the halt suggests, and waits again.
     ///
     /// # Errors
-    /// If they are not, a halt names no remedy, or the observer saw a standby that was in sync and
-    /// different.
+    /// If the clusters do not become equal, a halt suggests no remedy, or the observer saw "in
+    /// sync" while the standby differed.
     pub async fn end(mut self) -> Result<End> {
         self.rest();
         self.observer.follow(&self.primary);
@@ -144,7 +130,8 @@ impl Scene {
         })
     }
 
-    /// Why it has halted or ended; none if both sides are equal.
+    /// Waits until the clusters are equal (`None`), or returns why the stream halted or the
+    /// instance exited.
     async fn settle(&mut self) -> Result<Option<String>> {
         let (primary, standby) = (&self.primary, &self.standby);
         let syncer = &mut self.syncer;
@@ -171,7 +158,7 @@ impl Scene {
         settled.with_context(|| self.syncer.log().unwrap_or_default())
     }
 
-    /// Does what a halt says.
+    /// Applies the remedy that the halt message suggests.
     async fn obey(&mut self, reason: &str) -> Result<()> {
         self.syncer.kill()?;
         let is_resync = reason.contains("`etcd-syncer resync");
@@ -180,7 +167,8 @@ impl Scene {
             ensure!(output.status.success(), "{output:?}");
         }
         if is_resync || reason.contains("remove") {
-            // The one that `resync` names if the leader is to send a snapshot at once.
+            // `resync` suggests re-adding the learner, so that the leader sends a snapshot
+            // immediately.
             let url = self.syncer.peer_url();
             let members = self.primary.member_list().await?;
             let ours = members.iter().find(|m| m.peer_urls().contains(&url));

@@ -1,4 +1,5 @@
-//! Clusters with TLS on every URL and auth enabled.
+//! Certificates, users and flags for secured test clusters, which have auth enabled and TLS on
+//! every URL.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,28 +9,29 @@ use etcd_client::{Certificate, Client, Identity, TlsOptions};
 
 use super::certificates::{Authority, Files, Wanted};
 
-/// How clients prove to a secured cluster who they are.
+/// How clients authenticate to a secured cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
-    /// By the common name of their certificate; users have no passwords.
+    /// By the common name of their certificate. Users have no passwords.
     Certificates,
-    /// By a password; clients have no certificate.
+    /// By password. Clients have no certificate.
     Passwords,
     /// A certificate is needed to connect, and a password to log in.
     Both,
 }
 
-/// The password of every user that the harness makes.
+/// The password of every user that the harness creates.
 pub const PASSWORD: &str = "Vb7-of-the-harness";
-/// The user of the program under test, with role root.
+/// etcd-syncer's user, which has the root role.
 pub const SYNCER: &str = "etcd-syncer";
-/// The name of its files for the primary's peer ports.
+/// The base name of the certificate and key files that etcd-syncer uses on the primary's peer
+/// ports.
 pub const LEARNER: &str = "learner";
-/// The serial number that members do not accept there.
+/// The serial number on the members' peer certificate revocation list.
 pub const REVOKED: u64 = 0xab_cdef;
 const ROOT: &str = "root";
 
-/// The CA of one cluster, and who its users are.
+/// The CA and login method of one cluster.
 #[derive(Debug)]
 pub struct Security {
     pub ca: Arc<Authority>,
@@ -37,7 +39,7 @@ pub struct Security {
     folder: PathBuf,
 }
 
-/// What a client of the harness needs.
+/// The credentials of a harness client.
 #[derive(Clone, Debug)]
 pub struct Access {
     pub tls: TlsOptions,
@@ -45,10 +47,7 @@ pub struct Access {
 }
 
 impl Security {
-    /// Writes the files of `ca`, or of a new CA, to `folder`.
-    ///
-    /// # Errors
-    /// If they can't be written.
+    /// Writes the certificate and revocation list of `ca`, or of a new CA, to `folder`.
     pub fn new(folder: &Path, login: Login, ca: Option<Arc<Authority>>) -> Result<Self> {
         let ca = match ca {
             Some(ca) => ca,
@@ -60,37 +59,29 @@ impl Security {
         Ok(Self { ca, login, folder })
     }
 
-    /// A certificate of this CA for the loopback address, in files of this name.
-    ///
-    /// # Errors
-    /// If it can't be written.
+    /// Issues a certificate for the loopback address. `name` is both the common name and the base
+    /// name of the files.
     pub fn issue(&self, name: &str) -> Result<Files> {
         let wanted = Wanted::new(name, &["127.0.0.1", "localhost"]);
         self.ca.issue(&wanted, &self.folder, name)
     }
 
-    /// Any other certificate of this CA, in files of this name.
-    ///
-    /// # Errors
-    /// If it can't be written.
+    /// Issues a custom certificate. `name` is the base name of the files.
     pub fn issue_like(&self, wanted: &Wanted, name: &str) -> Result<Files> {
         self.ca.issue(wanted, &self.folder, name)
     }
 
-    /// The file with the CAs that the program under test trusts in members of the primary.
+    /// The file with the CAs that etcd-syncer trusts on the primary's peer ports.
     pub fn peer_ca_file(&self) -> PathBuf {
         self.folder.join("peer-ca.crt")
     }
 
-    /// The file with the CA's own certificate.
+    /// The file with the CA's certificate.
     pub fn ca_file(&self) -> String {
         self.folder.join("ca.crt").display().to_string()
     }
 
-    /// Flags of a member.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// Issues a certificate for an etcd member and returns the member's TLS and auth flags.
     pub fn member_args(&self, name: &str) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue(name)?;
         let (cert, key, ca) = (cert.display(), key.display(), self.ca_file());
@@ -107,10 +98,7 @@ impl Security {
         Ok(args)
     }
 
-    /// Those that protect its links to other members.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// The subset of `member_args` that secures connections between members.
     pub fn peer_tls_args(&self, name: &str) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue(name)?;
         Ok(vec![
@@ -125,10 +113,7 @@ impl Security {
         ])
     }
 
-    /// What lets the harness in as root; before auth is enabled there are no passwords.
-    ///
-    /// # Errors
-    /// If its certificate can't be made.
+    /// The harness's credentials as root. They contain no password until auth is enabled.
     pub fn access(&self, is_auth_enabled: bool) -> Result<Access> {
         let tls = match self.login {
             Login::Passwords => self.trusting(),
@@ -143,17 +128,14 @@ impl Security {
         TlsOptions::new().ca_certificate(Certificate::from_pem(self.ca.pem()))
     }
 
-    /// What lets a client in by the certificate of a user.
-    ///
-    /// # Errors
-    /// If its certificate can't be made.
+    /// TLS options that authenticate a client as the user `name` by certificate.
     pub fn as_user(&self, name: &str) -> Result<TlsOptions> {
         let Files { cert, key } = self.issue(name)?;
         let identity = Identity::from_pem(read(&cert)?, read(&key)?);
         Ok(self.trusting().identity(identity))
     }
 
-    /// The same for etcdctl.
+    /// The flags that authenticate etcdctl as root.
     pub fn etcdctl_args(&self) -> Vec<String> {
         let file = |name: &str| self.folder.join(name).display().to_string();
         let mut args = vec![format!("--cacert={}", self.ca_file())];
@@ -166,10 +148,7 @@ impl Security {
         args
     }
 
-    /// Flags of the program under test for a primary like this, for its members.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// etcd-syncer's flags for the peer ports of this cluster as a primary.
     pub fn peer_args(&self) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue(LEARNER)?;
         let ca = self.ca.write(&self.peer_ca_file())?;
@@ -180,10 +159,7 @@ impl Security {
         ])
     }
 
-    /// Flags of the program under test for the peer ports of a standby like this.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// etcd-syncer's flags for the peer ports of this cluster as a standby.
     pub fn standby_peer_args(&self) -> Result<Vec<String>> {
         let Files { cert, key } = self.issue("proposer")?;
         Ok(vec![
@@ -193,18 +169,13 @@ impl Security {
         ])
     }
 
-    /// Flags of the program under test for a standby like this; a password goes by the environment.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// etcd-syncer's flags for the client API of this cluster as a standby. A password must be
+    /// passed in the environment.
     pub fn standby_args(&self) -> Result<Vec<String>> {
         self.client_args("standby")
     }
 
-    /// The same for its client URLs if it is the primary.
-    ///
-    /// # Errors
-    /// If its certificate can't be written.
+    /// Like `standby_args`, for this cluster as a primary.
     pub fn primary_args(&self) -> Result<Vec<String>> {
         self.client_args("primary")
     }
@@ -219,15 +190,12 @@ impl Security {
         Ok(args)
     }
 
-    /// The password of the program under test, if it has one.
+    /// etcd-syncer's password, if the login method uses one.
     pub fn password(&self) -> Option<&'static str> {
         (self.login != Login::Certificates).then_some(PASSWORD)
     }
 
-    /// The same in a file.
-    ///
-    /// # Errors
-    /// If it can't be written.
+    /// Like `password`, but returns the path of a file that contains the password.
     pub fn password_file(&self) -> Result<Option<PathBuf>> {
         let Some(password) = self.password() else {
             return Ok(None);
@@ -239,10 +207,7 @@ impl Security {
         Ok(Some(file))
     }
 
-    /// Creates root and the program's user, and enables auth.
-    ///
-    /// # Errors
-    /// If the cluster refuses.
+    /// Creates the users root and etcd-syncer, and enables auth.
     pub async fn enable_auth(&self, client: &Client) -> Result<()> {
         let mut auth = client.auth_client();
         for user in [ROOT, SYNCER] {

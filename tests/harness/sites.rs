@@ -1,4 +1,5 @@
-//! Two clusters of three members with TLS and auth, etcd-syncer between them, and HAProxy in front.
+//! A production-like setup for switchover and failover tests: two three-member clusters with TLS
+//! and auth, etcd-syncer between them, and HAProxy in front.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use super::syncer::Syncer;
 
 const BEGUN_WITHIN: Duration = Duration::from_secs(90);
 
-/// The two clusters change places in [`Sites::turn_around`], not when the standby opens.
+/// `primary` and `standby` are swapped by [`Sites::turn_around`], not when the standby is promoted.
 #[derive(Debug)]
 pub struct Sites {
     pub haproxy: Haproxy,
     pub syncer: Syncer,
-    /// The stopped instance of the other direction, once that has run.
+    /// The stopped instance for the opposite direction, once that direction has been used.
     reverse: Option<Syncer>,
     pub primary: Cluster,
     pub standby: Cluster,
@@ -67,7 +68,7 @@ impl Sites {
         })
     }
 
-    /// The options of `switch` and `promote`.
+    /// The flags for `switch` and `promote`.
     pub fn args(&self) -> Result<Vec<String>> {
         let yes = vec!["--yes".to_owned()];
         let ordered = self.standby.ordered_args()?;

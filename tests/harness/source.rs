@@ -1,4 +1,4 @@
-//! How the program under test follows its primary.
+//! Selects the source that etcd-syncer uses in a test: the raft log or a watch.
 
 use anyhow::Result;
 
@@ -11,7 +11,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// For tests that name none: the raft log, unless `ETCD_SYNCER_TEST_SOURCE=watch`.
+    /// The default for tests: the raft log, unless `ETCD_SYNCER_TEST_SOURCE=watch` is set.
     pub fn chosen() -> Self {
         match std::env::var("ETCD_SYNCER_TEST_SOURCE").as_deref() {
             Ok("watch") => Self::Watch,
@@ -20,7 +20,8 @@ impl Source {
     }
 }
 
-/// The options for a watch of `primary`, as variables, so that a test's flags weigh more.
+/// The options for watching `primary`. They are environment variables, so that a test's flags
+/// override them.
 pub(super) fn watch_variables(primary: &Cluster) -> Result<Vec<(String, String)>> {
     let mut options = vec![
         "--source=watch".to_owned(),

@@ -1,4 +1,4 @@
-//! Compares what the program knows of the primary with what the primary says itself.
+//! Compares etcd-syncer's primary state, as written by `--dump-state`, with the real primary.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,10 +9,10 @@ use serde::Deserialize;
 
 use crate::harness::{Cluster, read_keys, read_leases};
 
-/// One key: create revision, mod revision, version, lease.
+/// A key's create revision, mod revision, version and lease.
 type Meta = (i64, i64, i64, i64);
 
-/// What the program wrote down with `--dump-state`.
+/// The parsed output of `--dump-state`.
 #[derive(Debug, Default)]
 pub(crate) struct Dump {
     revision: i64,
@@ -73,12 +73,12 @@ fn bytes(hex: &str) -> Result<Vec<u8>> {
     bytes.with_context(|| format!("{hex:?} is not hexadecimal"))
 }
 
-/// Every key's metadata, the revision, and every lease with its keys are the primary's own.
+/// Checks that the revision, every key's metadata, and every lease with its keys match the primary.
 pub(crate) async fn assert_same_state(dump: &Dump, primary: &Cluster) -> Result<()> {
     assert_same_state_of(dump, &primary.client().await?).await
 }
 
-/// The same, asked by somebody who may read everything.
+/// Like `assert_same_state`, through a client that has permission to read all keys.
 pub(crate) async fn assert_same_state_of(dump: &Dump, primary: &Client) -> Result<()> {
     let (revision, keys) = read_keys(primary).await?;
     let theirs: BTreeMap<Vec<u8>, Meta> = keys

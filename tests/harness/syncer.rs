@@ -1,4 +1,5 @@
-//! The `etcd-syncer` process under test.
+//! Starts and controls the `etcd-syncer run` process under test, and reads its status, metrics and
+//! log.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,19 +21,19 @@ use super::source::{Source, watch_variables};
 
 const REPLAY_LIMIT: &str = "ETCD_SYNCER_EXACT_REPLAY_MAX";
 
-/// The build under test.
+/// The path of the binary under test.
 pub(super) fn binary() -> String {
     std::env::var("ETCD_SYNCER_TEST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_etcd-syncer").to_owned())
 }
 
-/// Where a [`Syncer`] runs.
+/// The network location of a [`Syncer`].
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// A network namespace of its own.
+    /// The network namespace to run in, if any.
     pub namespace: Option<String>,
-    /// The address at which the primary's members reach it.
+    /// The address at which the primary's members reach the instance.
     pub peer: String,
-    /// The address of its status page.
+    /// The address of the status page.
     pub status: String,
 }
 
@@ -57,7 +58,7 @@ impl Host {
     }
 }
 
-/// How a [`Syncer`] is to be started.
+/// The settings for starting a [`Syncer`].
 #[derive(Debug)]
 pub struct SyncerBuilder {
     program: String,
@@ -66,13 +67,13 @@ pub struct SyncerBuilder {
     primary_peer_urls: Vec<String>,
     standby_endpoints: Vec<String>,
     stream: String,
-    /// `http`, or `https` for a secured primary.
+    /// `https` if the primary's peer ports use TLS, otherwise `http`.
     scheme: &'static str,
-    /// What lets it into secured clusters.
+    /// The TLS flags for secured clusters.
     security: Vec<String>,
     host: Host,
     peer_port: u16,
-    /// Where the primary reaches it, if not where it listens.
+    /// The advertised peer URL, if it differs from the listen URL.
     advertised: Option<String>,
     status_port: u16,
     data_dir: PathBuf,
@@ -82,18 +83,17 @@ pub struct SyncerBuilder {
 }
 
 impl SyncerBuilder {
-    /// The URL under which the primary reaches it, for adding the learner beforehand.
+    /// The advertised peer URL, for adding the learner before the instance starts.
     pub fn peer_url(&self) -> String {
         let listened = || self.listen_url();
         self.advertised.clone().unwrap_or_else(listened)
     }
 
-    /// The URL at which it listens.
     pub fn listen_url(&self) -> String {
         format!("{}://{}:{}", self.scheme, self.host.peer, self.peer_port)
     }
 
-    /// Another URL for the primary, such as that of a proxy.
+    /// Advertises another peer URL to the primary, such as a proxy's.
     #[must_use]
     pub fn advertise(mut self, url: String) -> Self {
         self.advertised = Some(url);
@@ -106,73 +106,69 @@ impl SyncerBuilder {
         self
     }
 
-    /// Where it runs; beside the test unless set.
+    /// The default is the test's own network namespace and the loopback address.
     #[must_use]
     pub fn on(mut self, host: Host) -> Self {
         self.host = host;
         self
     }
 
-    /// Another binary than the one under test, until [`Syncer::upgrade`].
+    /// Runs another binary instead of the one under test, until [`Syncer::upgrade`].
     #[must_use]
     pub fn program(mut self, path: String) -> Self {
         self.program = path;
         self
     }
 
-    /// The name of the stream; `test` unless set.
+    /// The default stream name is `test`.
     #[must_use]
     pub fn stream(mut self, stream: &str) -> Self {
         stream.clone_into(&mut self.stream);
         self
     }
 
-    /// Other peer URLs than the primary's own, such as those of a proxy.
+    /// Overrides the primary's peer URLs, for example with those of a proxy.
     #[must_use]
     pub fn primary_peer_urls(mut self, urls: Vec<String>) -> Self {
         self.primary_peer_urls = urls;
         self
     }
 
-    /// Other endpoints than the standby's own, such as those of a proxy.
+    /// Overrides the standby's endpoints, for example with those of a proxy.
     #[must_use]
     pub fn standby_endpoints(mut self, endpoints: Vec<String>) -> Self {
         self.standby_endpoints = endpoints;
         self
     }
 
-    /// A data folder that outlives the syncer; one of its own unless set.
+    /// Uses a data directory that outlives the instance, instead of a temporary one.
     #[must_use]
     pub fn data_dir(mut self, folder: &Path) -> Self {
         folder.clone_into(&mut self.data_dir);
         self
     }
 
-    /// More arguments, after those of the harness.
+    /// Adds arguments after those of the harness.
     #[must_use]
     pub fn args<S: Into<OsString>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
         self.args.extend(args.into_iter().map(Into::into));
         self
     }
 
-    /// The program's own default of `--exact-replay-max`; 30 s unless set.
+    /// Uses etcd-syncer's default for `--exact-replay-max` instead of the harness's 30 s.
     #[must_use]
     pub fn default_replay_limit(mut self) -> Self {
         self.envs.retain(|(name, _)| name != REPLAY_LIMIT);
         self
     }
 
-    /// A variable of its environment.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.envs.push((name.into(), value.into()));
         self
     }
 
-    /// Starts the process, without waiting for anything.
-    ///
-    /// # Errors
-    /// If it can't be run.
+    /// Starts the process without waiting until it is ready.
     pub fn spawn(self) -> Result<Syncer> {
         let process = self.run()?;
         Ok(Syncer {
@@ -204,7 +200,7 @@ impl SyncerBuilder {
         Process::spawn("etcd-syncer", command, &self.log_file())
     }
 
-    /// Where it will serve status and metrics.
+    /// The `host:port` of the status and metrics endpoints.
     pub fn status_address(&self) -> String {
         format!("{}:{}", self.host.status, self.status_port)
     }
@@ -214,19 +210,16 @@ impl SyncerBuilder {
     }
 }
 
-/// A started `etcd-syncer`. Dropping it kills the process and removes its folder.
+/// A started instance of etcd-syncer. Dropping it kills the process and deletes its directory.
 #[derive(Debug)]
 pub struct Syncer {
-    // Dropped in this order: the process before its folder.
+    // Field order is drop order: the process must exit before its directory is deleted.
     process: Process,
     settings: SyncerBuilder,
 }
 
 impl Syncer {
-    /// A syncer from `primary` to `standby`, to be changed and spawned.
-    ///
-    /// # Errors
-    /// If there is no free port or no temporary folder.
+    /// Returns a builder for an instance that replicates `primary` into `standby`.
     pub fn builder(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
         let folder = Folder::new("syncer")?;
         let mut security = Vec::new();
@@ -266,20 +259,15 @@ impl Syncer {
         })
     }
 
-    /// Starts it again with the same settings, ports and data, killing it first if it runs.
-    ///
-    /// # Errors
-    /// If it can't be killed or run.
+    /// Restarts the instance with the same settings, ports and data, killing it first if it is
+    /// running.
     pub fn respawn(&mut self) -> Result<()> {
         self.process.kill()?;
         self.process = self.settings.run()?;
         Ok(())
     }
 
-    /// As [`Syncer::respawn`], with these arguments in place of those that were added.
-    ///
-    /// # Errors
-    /// If it can't be killed or run.
+    /// Like [`Syncer::respawn`], but replaces the arguments that the test added.
     pub fn respawn_with<S: Into<OsString>>(
         &mut self,
         args: impl IntoIterator<Item = S>,
@@ -288,70 +276,55 @@ impl Syncer {
         self.respawn()
     }
 
-    /// As [`Syncer::respawn`], with the binary under test.
-    ///
-    /// # Errors
-    /// If it can't be killed or run.
+    /// Like [`Syncer::respawn`], but switches to the binary under test.
     pub fn upgrade(&mut self) -> Result<()> {
         self.settings.program = binary();
         self.respawn()
     }
 
-    /// One argument more from the next start on.
+    /// Adds an argument, which takes effect at the next start.
     pub fn add_arg(&mut self, arg: impl Into<OsString>) {
         self.settings.args.push(arg.into());
     }
 
-    /// The URL under which the primary reaches it.
+    /// The advertised peer URL.
     pub fn peer_url(&self) -> String {
         self.settings.peer_url()
     }
 
-    /// Where it serves status and metrics.
+    /// The `host:port` of the status and metrics endpoints.
     pub fn status_address(&self) -> String {
         self.settings.status_address()
     }
 
-    /// The id of its latest process.
+    /// The id of the most recently started process.
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// Its data folder.
     pub fn data_dir(&self) -> &Path {
         &self.settings.data_dir
     }
 
-    /// What it answers at `path` of its status address, whatever the status code.
-    ///
-    /// # Errors
-    /// If there is no answer within 5 seconds, with the ends of its log.
+    /// Fetches `path` from the status address, whatever the status code. An error includes an
+    /// excerpt of the log.
     pub async fn get(&self, path: &str) -> Result<http::Response> {
         let answer = http::get(&self.settings.status_address(), path).await;
         answer.with_context(|| format!("etcd-syncer's log:\n{}\n", self.process.log_ends()))
     }
 
-    /// What it answers at `/status`.
-    ///
-    /// # Errors
-    /// If there is no answer, or none with code 200 and JSON.
+    /// Fetches and parses `/status`. Fails unless the status code is 200.
     pub async fn status(&self) -> Result<Value> {
         let answer = self.ok("/status").await?;
         serde_json::from_str(&answer).with_context(|| format!("/status is not JSON: {answer:?}"))
     }
 
-    /// What it answers at `/metrics`.
-    ///
-    /// # Errors
-    /// If there is no answer with code 200.
+    /// Fetches `/metrics`. Fails unless the status code is 200.
     pub async fn metrics(&self) -> Result<String> {
         self.ok("/metrics").await
     }
 
-    /// The value of one line of `/metrics`, named with its labels if it has any.
-    ///
-    /// # Errors
-    /// If there is no such line with a number.
+    /// The value of one sample in `/metrics`. `name` must include the labels, if there are any.
     pub async fn metric(&self, name: &str) -> Result<f64> {
         let metrics = self.metrics().await?;
         metrics
@@ -369,11 +342,11 @@ impl Syncer {
         Ok(answer.body)
     }
 
-    /// Waits for a status that `accepts`, and returns it.
+    /// Polls `/status` until `accepts` returns true, and returns that status.
     ///
     /// # Errors
-    /// At the deadline, with the last status, or as soon as the process has ended; either way with
-    /// the ends of its log.
+    /// At the deadline, with the last status, or as soon as the process exits. The error includes
+    /// an excerpt of the log.
     pub async fn wait_status(
         &mut self,
         what: &str,
@@ -395,18 +368,12 @@ impl Syncer {
         })
     }
 
-    /// How it ended, or none while it runs.
-    ///
-    /// # Errors
-    /// If the system can't tell.
+    /// Returns `None` while the process is running.
     pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         self.process.exit_status()
     }
 
-    /// Waits for its end and returns its exit code, none if a signal ended it.
-    ///
-    /// # Errors
-    /// If it still runs at the deadline, with the ends of its log.
+    /// Waits for the process to exit. Returns its exit code, or `None` if a signal killed it.
     pub async fn wait_exit(&mut self, within: Duration) -> Result<Option<i32>> {
         let status = self.process.wait_exit(within).await;
         let status = status.with_context(|| {
@@ -416,50 +383,32 @@ impl Syncer {
         Ok(status.code())
     }
 
-    /// Sends SIGTERM, without waiting.
-    ///
-    /// # Errors
-    /// If it has ended.
+    /// Sends SIGTERM without waiting. Fails if the process has exited.
     pub fn terminate(&mut self) -> Result<()> {
         self.process.signal(Signal::TERM)
     }
 
-    /// Kills it with SIGKILL; nothing happens if it has ended.
-    ///
-    /// # Errors
-    /// If the system can't kill it.
+    /// Kills the process with SIGKILL, if it is running.
     pub fn kill(&mut self) -> Result<()> {
         self.process.kill().map(drop)
     }
 
-    /// Stops it with SIGSTOP.
-    ///
-    /// # Errors
-    /// If it has ended.
+    /// Pauses the process with SIGSTOP.
     pub fn pause(&mut self) -> Result<()> {
         self.process.signal(Signal::STOP)
     }
 
-    /// Lets it go on after [`Syncer::pause`].
-    ///
-    /// # Errors
-    /// If it has ended.
+    /// Resumes the process after [`Syncer::pause`].
     pub fn resume(&mut self) -> Result<()> {
         self.process.signal(Signal::CONT)
     }
 
-    /// All it has logged, over respawns.
-    ///
-    /// # Errors
-    /// If the log can't be read.
+    /// The complete log, across restarts.
     pub fn log(&self) -> Result<String> {
         self.process.log()
     }
 
-    /// What it has logged of each snapshot that it installed, over respawns.
-    ///
-    /// # Errors
-    /// If the log can't be read.
+    /// The log line of each completed snapshot installation, across restarts.
     pub fn installations(&self) -> Result<Vec<String>> {
         let log = self.log()?;
         let lines = log
@@ -468,18 +417,12 @@ impl Syncer {
         Ok(lines.map(str::to_owned).collect())
     }
 
-    /// The most memory it has had resident so far, in bytes.
-    ///
-    /// # Errors
-    /// If it has ended.
+    /// The peak resident set size so far. Fails if the process has exited.
     pub fn peak_rss_bytes(&self) -> Result<u64> {
         self.process.peak_rss_bytes()
     }
 
-    /// The processor time it has used so far, user and system, in seconds.
-    ///
-    /// # Errors
-    /// If it has ended.
+    /// The user and system CPU time so far. Fails if the process has exited.
     pub fn cpu_seconds(&self) -> Result<f64> {
         self.process.cpu_seconds()
     }

@@ -1,4 +1,5 @@
-//! Commands in a terminal.
+//! Runs shell commands in a pseudo-terminal, for tests that follow the documentation or respond to
+//! prompts as an operator would.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,8 @@ use super::binaries::Binaries;
 use super::folder::Folder;
 use super::process::Process;
 
-/// A terminal with a working directory, and `etcd-syncer` and one release of etcd in its `PATH`.
+/// A terminal with its own working directory, and with `etcd-syncer` and one version of etcd in its
+/// `PATH`.
 #[derive(Debug)]
 pub struct Terminal {
     folder: Folder,
@@ -20,10 +22,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// A terminal with the variables of this process.
-    ///
-    /// # Errors
-    /// If its working directory can't be created.
+    /// Creates a terminal that inherits this process's environment.
     pub fn new(binaries: &Binaries) -> Result<Self> {
         let programs = [Path::new(env!("CARGO_BIN_EXE_etcd-syncer")), &binaries.etcd];
         let folders = programs.into_iter().filter_map(Path::parent);
@@ -38,7 +37,7 @@ impl Terminal {
         })
     }
 
-    /// Sets a variable for the commands that follow.
+    /// Sets an environment variable for subsequent commands.
     pub fn export(&mut self, name: &str, value: impl Into<String>) {
         self.variables.push((name.to_owned(), value.into()));
     }
@@ -48,10 +47,7 @@ impl Terminal {
         self.folder.path()
     }
 
-    /// Starts a command in the background. Its log is in the working directory.
-    ///
-    /// # Errors
-    /// If it can't be run.
+    /// Starts a command in the background. Its output goes to `log` in the working directory.
     pub fn start(&self, command: &str) -> Result<Process> {
         let mut shell = std::process::Command::new("bash");
         shell
@@ -67,12 +63,10 @@ impl Terminal {
         variables.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Runs a shell script with `typed` as its input, and returns its output.
-    ///
-    /// # Errors
-    /// If a command fails, with the output.
+    /// Runs a shell script with `typed` as its input, and returns its output. Fails, with the
+    /// output, as soon as a command fails.
     pub async fn run(&self, script: &str, typed: &str) -> Result<String> {
-        // As a variable, `script` needs no quoting.
+        // Passing `script` in a variable avoids quoting it.
         let mut shell = tokio::process::Command::new("script")
             .args(["-qec", "bash -ec \"$TYPED\"", "/dev/null"])
             .current_dir(self.folder())
@@ -84,10 +78,10 @@ impl Terminal {
             .kill_on_drop(true)
             .spawn()
             .context("run script")?;
-        // Open until the script ends: closing it would hang up the terminal.
+        // Keep stdin open until the script exits: closing it would hang up the terminal.
         let mut keyboard = shell.stdin.take().context("a keyboard")?;
         match keyboard.write_all(typed.as_bytes()).await {
-            // A command that asks nothing may have ended already.
+            // A command that reads no input may have exited already.
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
             written => written?,
         }

@@ -1,4 +1,5 @@
-//! With ordered writes and default limits, a burst leaves the primary's revisions in the standby.
+//! Checks that the standby keeps the primary's revisions through a write burst, with ordered writes
+//! and the default replay limit.
 
 use std::time::{Duration, Instant};
 
@@ -15,9 +16,9 @@ async fn holds(syncer: &mut Syncer, revision: i64) -> Result<Value> {
     syncer.wait_status("the last revision", WITHIN, holds).await
 }
 
-/// Puts and deletes of 200 keys by 64 clients for 10 s, with three members on each side.
+/// 64 clients put and delete 200 keys for 10 s. Each cluster has three members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_leaves_the_same_revisions() -> Result<()> {
+async fn revisions_are_preserved_through_a_burst() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).members(3).start();
     let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
     let client = primary.client().await?;

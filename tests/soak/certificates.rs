@@ -1,4 +1,4 @@
-//! Certificates that are renewed under load, and one that nobody renews.
+//! Tests the renewal of etcd-syncer's certificates under load, and what happens when they expire.
 
 use std::time::{Duration, SystemTime};
 
@@ -25,7 +25,8 @@ fn security(cluster: &Cluster) -> &Security {
     cluster.security().expect("it is secured")
 }
 
-/// New certificates for both of the program's links, valid for so long from now.
+/// Replaces etcd-syncer's certificates for the primary and the standby with ones that are `valid`
+/// from now. Returns their expiry as a Unix timestamp.
 fn renew(primary: &Cluster, standby: &Cluster, valid: Duration) -> Result<u64> {
     let wanted = |name| Wanted {
         from: SystemTime::now() - Duration::from_secs(60),
@@ -40,7 +41,7 @@ fn renew(primary: &Cluster, standby: &Cluster, valid: Duration) -> Result<u64> {
     Ok(until.as_secs())
 }
 
-/// Waits until the program says that its certificates expire then.
+/// Waits until the instance reports that its certificates expire at `until`.
 async fn taken(syncer: &mut Syncer, until: u64) -> Result<()> {
     let what = "the new certificates are used";
     let status = syncer.wait_status(what, SOON, |status| {
@@ -65,7 +66,7 @@ async fn certificates_are_renewed_under_load() -> Result<()> {
         let hours = Duration::from_secs(3_600 * u64::try_from(renewal)?);
         let until = renew(&world.primary, &world.standby, hours)?;
         taken(&mut syncer, until).await?;
-        // Nothing goes on for long with the old ones.
+        // Switching to the new certificates must not interrupt replication for long.
         let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
         syncer.wait_status("it is in sync", SOON, in_sync).await?;
     }
@@ -76,9 +77,10 @@ async fn certificates_are_renewed_under_load() -> Result<()> {
     world.end().await
 }
 
-/// Connections outlive their certificates, so the first sign of it would be the next connection.
+/// Connections outlive their certificates, so without warnings the first symptom would be a failure
+/// to reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_nobody_renews() -> Result<()> {
+async fn expiry_is_reported_and_renewal_resumes_replication() -> Result<()> {
     let (primary, standby) = clusters().await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let soon = Duration::from_secs(20);

@@ -1,5 +1,5 @@
-//! Clients as programs in the field have them, with the official client of etcd, while they are
-//! moved to the standby. What they are is in `clients/`, a program in Go.
+//! Moves typical applications (watches, locks, an election, a writer) to the standby by switchover
+//! and failover. They are the Go program in `clients/`, which uses etcd's official client.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use crate::harness::{Cluster, Login, PASSWORD, Syncer, Version, attach, cases, report};
 use crate::program::{ANSWERS_WITHIN, Program};
 
-/// Enough for the standby to merge revisions, and to have them all soon.
+/// Large enough that revisions are merged, and small enough for the standby to catch up quickly.
 const BURST: &str = "burst 3000";
 const COMPACTED: &str = "required revision has been compacted";
 
 struct Clients(Program);
 
 impl Clients {
-    /// Returns once each of them has what it wants from the primary.
+    /// Returns once every client is established on the primary.
     async fn start(primary: &Cluster, standby: &Cluster, ttl: u32) -> Result<Self> {
         let mut args = vec![format!("-ttl={ttl}")];
         if let Some((one, other)) = primary.security().zip(standby.security()) {
@@ -29,7 +29,8 @@ impl Clients {
         self.0.ask(order).await
     }
 
-    /// What each has seen, once all have let go on the standby.
+    /// Moves the clients to the standby, lets them release their locks, and returns their
+    /// observations.
     async fn moved_to(&mut self, standby: &Cluster) -> Result<Value> {
         let address = standby.client_address(0)?;
         self.ask(&format!("move {address}")).await?;
@@ -39,8 +40,8 @@ impl Clients {
     }
 }
 
-/// Until the standby has everything, at the same revision: whoever lags behind revisions that are owed
-/// can miss what was deleted there.
+/// Waits until the standby has caught up and is at the primary's revision. While padding revisions
+/// are outstanding, a lagging watcher could miss deletions.
 async fn wait_for_all(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
     let wanted = primary
         .status(0)
@@ -57,7 +58,8 @@ async fn wait_for_all(primary: &Cluster, syncer: &mut Syncer) -> Result<()> {
     waiting.await.map(drop)
 }
 
-/// Whoever held something holds it, and whoever waited gets it: one after the other.
+/// Checks that each lock keeps its owner across the move, and that the waiters then acquire it one
+/// at a time.
 fn check_locks(seen: &Value) -> Result<()> {
     let held = &seen["held"];
     ensure!(held["is_owner"] == true, "{held}");
@@ -90,7 +92,7 @@ async fn switched(
     };
     let (primary, standby) = tokio::try_join!(cluster(from), cluster(to))?;
     let mut syncer = attach(&primary, &standby, &[history]).await?;
-    // The clients begin after the first revisions, which are merged and will be compacted.
+    // Start the clients after the first revisions, which are merged and will be compacted.
     let mut client = primary.client().await?;
     for number in 0..20 {
         client.put(format!("first/{number}"), "", None).await?;
@@ -134,7 +136,7 @@ async fn switched(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_notice_a_pause() -> Result<()> {
+async fn switchover_only_pauses_clients() -> Result<()> {
     let pairs = [
         (Version::V3_6, Version::V3_6),
         (Version::V3_4, Version::V3_4),
@@ -148,15 +150,15 @@ async fn clients_notice_a_pause() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_with_a_password_notice_a_pause() -> Result<()> {
+async fn switchover_only_pauses_clients_with_a_password() -> Result<()> {
     let pair = (Version::V3_6, Version::V3_6);
     let switched = switched(pair, Some(Login::Passwords), "--history=auto");
     Box::pin(switched).await.map(drop)
 }
 
-/// The standby never gets the last thousand revisions, and the primary is dead.
+/// The primary is killed, and its last thousand revisions never reach the standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_told_of_a_loss() -> Result<()> {
+async fn failover_with_data_loss_cancels_watches() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
     let (mut primary, standby) = tokio::try_join!(cluster(), cluster())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;

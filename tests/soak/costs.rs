@@ -1,8 +1,9 @@
-//! What a standby that takes nothing costs the leader of the primary: memory, traffic and the time that
-//! writes take, beside the same load without a learner, and with one that is an etcd, at the same time.
+//! Measures what an unavailable standby costs the primary's leader in memory, traffic and write
+//! latency. Two baselines run concurrently under the same load: no learner, and a real etcd
+//! learner.
 //!
-//! Any member costs a leader its queues and buffers, 5 MB at once. What matters is that it stays at
-//! that. The garbage collector lets a heap grow to twice of what is alive, so that is measured.
+//! Any member costs the leader about 5 MB for queues and buffers; that cost must not grow. The test
+//! measures the live heap, because Go's garbage collector lets the heap grow to twice that size.
 
 use std::time::{Duration, Instant};
 
@@ -13,26 +14,26 @@ use crate::harness::{Cluster, Syncer, Version, attach, http_get};
 const VALUE_BYTES: usize = 8 << 10;
 const WRITES_PER_SECOND: u32 = 100;
 const SAMPLE_PERIOD: Duration = Duration::from_secs(7);
-/// Until the log is as long as it gets.
+/// The time until the raft log has reached its steady-state length.
 const SETTLED_AFTER: Duration = Duration::from_secs(80);
-/// Of the primary's own memory, traffic and time.
+/// The allowed overhead, as a fraction of the primary's memory, traffic and throughput.
 const SHARE_MAX: f64 = 0.1;
 
-/// What happens to the standby once the stream runs.
+/// What happens to the standby once replication is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
     NoLearner,
-    /// The learner is an etcd, and works.
+    /// The learner is a healthy etcd.
     Etcd,
     Frozen,
     Gone,
     Full,
 }
 
-/// Means over a third of the run.
+/// Averages over one third of the samples.
 #[derive(Clone, Copy, Debug, Default)]
 struct Memory {
-    /// Alive in the heap.
+    /// The live heap.
     heap_bytes: f64,
     resident_bytes: f64,
 }
@@ -42,10 +43,10 @@ struct Figures {
     case: Case,
     first: Memory,
     last: Memory,
-    /// To the learner.
+    /// Sent to the learner.
     sent_bytes: f64,
     writes: u64,
-    /// Of one write, on average.
+    /// The mean latency of a write.
     write_seconds: f64,
 }
 
@@ -53,7 +54,7 @@ fn address(primary: &Cluster) -> Result<String> {
     primary.client_address(0)
 }
 
-/// The sum of a metric of the primary's only member over all lines that have `label` in them.
+/// Sums a metric of the primary's only member over all lines that contain `label`.
 async fn metric(primary: &Cluster, name: &str, label: &str) -> Result<f64> {
     let metrics = http_get(&address(primary)?, "/metrics").await?.body;
     let lines = metrics.lines().filter(|line| line.starts_with(name));
@@ -62,7 +63,7 @@ async fn metric(primary: &Cluster, name: &str, label: &str) -> Result<f64> {
     Ok(values.sum())
 }
 
-/// After a collection.
+/// Measures memory right after a forced garbage collection.
 async fn memory(primary: &Cluster) -> Result<Memory> {
     let profile = http_get(&address(primary)?, "/debug/pprof/heap?gc=1&debug=1").await?;
     let mut lines = profile.body.lines();
@@ -102,7 +103,7 @@ async fn costs(version: Version, case: Case, lasting: Duration) -> Result<Figure
             _syncer = Some(attach(&primary, &standby, &[]).await?);
         }
     }
-    // A learner serves nobody.
+    // Connect only to the voter, because a learner rejects writes.
     let mut client = primary.client_of(0).await?;
     let members = client.member_list().await?;
     let learner = members.members().iter().find(|member| member.is_learner());
@@ -185,11 +186,11 @@ async fn compare(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_takes_nothing_costs_3_5_nothing() -> Result<()> {
+async fn unavailable_standby_does_not_affect_a_3_5_primary() -> Result<()> {
     compare(Version::V3_5).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_takes_nothing_costs_3_6_nothing() -> Result<()> {
+async fn unavailable_standby_does_not_affect_a_3_6_primary() -> Result<()> {
     compare(Version::V3_6).await
 }

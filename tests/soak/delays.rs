@@ -1,4 +1,5 @@
-//! How long after the primary the standby shows a change.
+//! Measures replication lag for the soak tests, by watching both clusters and comparing when each
+//! event arrives.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,10 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use etcd_client::{Client, EventType, WatchOptions};
 
-/// A key, and whether it came or went.
+/// A key, and whether it was put (true) or deleted (false).
 type Event = (Vec<u8>, bool);
 
-/// When each key was seen to come and to go, last.
+/// The time of the latest put and the latest delete of each key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen(Arc<Mutex<BTreeMap<Event, Instant>>>);
 
@@ -31,10 +32,7 @@ impl Seen {
     }
 }
 
-/// Watches a cluster from now on.
-///
-/// # Errors
-/// If it cannot be watched.
+/// Records the events below `prefix` in the background, starting now.
 pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<Seen> {
     let seen = Seen::default();
     let options = WatchOptions::new().with_prefix();
@@ -47,7 +45,7 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<Seen> {
                 next = answer.header().map_or(next, |header| header.revision() + 1);
                 noted.note(answer.events());
             }
-            // The member is gone: another one goes on from there.
+            // The member is down: resume the watch on another member.
             tokio::time::sleep(Duration::from_millis(20)).await;
             let from = options.clone().with_start_revision(next);
             if let Ok(again) = client.watch(prefix.as_str(), Some(from)).await {
@@ -58,7 +56,8 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<Seen> {
     Ok(seen)
 }
 
-/// From the primary's event to the standby's, in milliseconds, ascending; those of `came` only.
+/// The sorted delays, in milliseconds, from the primary's events to the standby's. Covers puts if
+/// `came` is true, otherwise deletes.
 pub(crate) fn delays(primary: &Seen, standby: &Seen, came: bool) -> Vec<u128> {
     let (primary, standby) = (primary.all(), standby.all());
     let mut delays: Vec<u128> = primary
@@ -73,7 +72,7 @@ pub(crate) fn delays(primary: &Seen, standby: &Seen, came: bool) -> Vec<u128> {
     delays
 }
 
-/// Prints them.
+/// Prints the median, the 99th percentile and the maximum of sorted delays.
 pub(crate) fn show(what: &str, delays: &[u128]) {
     let at = |hundredth: usize| delays.get(delays.len() * hundredth / 100).copied();
     let (half, most) = (at(50).unwrap_or(0), at(99).unwrap_or(0));

@@ -1,4 +1,5 @@
-//! A learner that works, is stopped for a minute, or is killed.
+//! Checks that the primary has no failed writes, stalls or elections while the learner is running,
+//! paused for a minute, or killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,10 +12,10 @@ use crate::harness::{Cluster, Version, attach, connect};
 
 const WRITERS: usize = 16;
 const VALUE_BYTES: usize = 256;
-/// One write in so many writers' round trips may be slow; one slower than this is an outage.
+/// An occasional slow write is acceptable, but one slower than this counts as an outage.
 const SLOWEST_WRITE: Duration = Duration::from_secs(2);
 
-/// What writers saw in one phase.
+/// The writers' results for one phase.
 #[derive(Debug)]
 struct Phase {
     name: &'static str,
@@ -119,7 +120,7 @@ async fn harmless(version: Version) -> Result<()> {
             phase.slowest
         );
     }
-    // The learner at work shares two cores with the primary, so only what follows it can be compared.
+    // The running learner shares two cores with the primary, so compare only the later phases.
     for phase in &phases[1..] {
         let ratio = phase.writes_per_second / alone.writes_per_second;
         println!(

@@ -1,7 +1,7 @@
-//! The process is killed again and again, at random moments and in the middle of everything that
-//! takes more than one step, while keys, leases and users of the primary change. Afterwards both
-//! clusters are equal, and the standby's own history shows that it took each revision of the primary
-//! once.
+//! Kills etcd-syncer repeatedly, at random times and during each multi-step operation, while the
+//! primary's keys, leases and users change. Afterwards both clusters must be equal, and the
+//! standby's history must contain each revision of the primary exactly once. The submodules time
+//! the kills, generate the load and check the history.
 
 mod history;
 mod load;
@@ -25,22 +25,22 @@ use crate::harness::{
 const KILLS: usize = 100;
 const WORD: &str = "Vb7-word-of-root";
 const EQUAL_WITHIN: Duration = Duration::from_secs(120);
-/// A member keeps so many entries behind its last snapshot, and at most twice as many.
+/// A member retains between this many and twice this many raft log entries.
 const LOG_ENTRIES: u64 = 500;
-/// One transaction of the standby carries some 900 operations.
+/// With this `--max-txn-ops`, one nested transaction on the standby carries about 900 operations.
 const STANDBY: [&str; 3] = [
     "--bcrypt-cost=4",
     "--max-txn-ops=24",
     "--quota-backend-bytes=8589934592",
 ];
 
-/// Two clusters with auth enabled, and the program between them.
+/// Two clusters with auth enabled, and etcd-syncer between them.
 struct World {
     name: String,
     primary: Cluster,
     standby: Cluster,
     syncer: Syncer,
-    /// Both as root.
+    /// Root clients for the primary (`there`) and the standby (`here`).
     there: Client,
     here: Client,
     rng: fastrand::Rng,
@@ -55,7 +55,7 @@ async fn root(endpoints: &[String]) -> Result<Client> {
         .context("log in as root")
 }
 
-/// Whether a cluster knows this user by this password.
+/// Whether the cluster accepts this user name and password.
 async fn lets_in(cluster: &Cluster, name: &str, word: &str) -> Result<bool> {
     let options = ConnectOptions::new().with_user(name, word);
     match Client::connect(cluster.client_endpoints(), Some(options)).await {
@@ -114,8 +114,8 @@ impl World {
         })
     }
 
-    /// Another member leads, so the log behind the last leader's snapshot is gone for us, too: a
-    /// leader that has sent a snapshot keeps its log for half a minute.
+    /// Transfers leadership, so that the learner needs a snapshot again. A leader that has sent a
+    /// snapshot postpones log compaction for 30 seconds, but the other members do not.
     async fn move_leader(&self) -> Result<()> {
         eventually("another leads", EQUAL_WITHIN, async || {
             let leader = self.there.maintenance_client().status().await?.leader();
@@ -131,7 +131,8 @@ impl World {
         .await
     }
 
-    /// Kills it, again and again.
+    /// Kills and restarts the instance `kills` times, and records in `hits` what each kill
+    /// interrupted.
     async fn kill_all(&mut self, kills: usize, load: &Load, hits: &mut Hits) -> Result<()> {
         let observer = Observer::start(&self.here).await?;
         for number in 0..kills {
@@ -150,7 +151,7 @@ impl World {
                 self.syncer.log()?
             );
             self.syncer.kill()?;
-            // Asking is refused while roles change.
+            // Retry, because etcd rejects requests that race with a role change.
             let found = eventually("it is seen what was hit", EQUAL_WITHIN, async || {
                 observer
                     .look(&self.there, &self.here, status.as_ref(), writer)
@@ -172,7 +173,7 @@ impl World {
         Ok(())
     }
 
-    /// Waits until nothing differs; returns how many keys there are.
+    /// Waits until keys, leases and users are equal, and returns the number of keys.
     async fn equal(&mut self) -> Result<usize> {
         put_last(&self.there).await?;
         let same = eventually("the standby equals the primary", EQUAL_WITHIN, async || {
@@ -197,7 +198,8 @@ impl World {
             .with_context(|| self.syncer.log().unwrap_or_default())
     }
 
-    /// Whoever the primary lets in is let in, and nobody else.
+    /// Checks that the standby accepts exactly the passwords that the primary accepts. Returns how
+    /// many were tried and how many were accepted.
     async fn same_words(&self, words: &Words) -> Result<(usize, usize)> {
         let (mut tried, mut known) = (0, 0);
         for (name, words) in words {
@@ -263,7 +265,7 @@ async fn kills(from: Version, to: Version, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// By name, for whoever prints it.
+/// Counters by name, for printing.
 type Counts = BTreeMap<&'static str, usize>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
-//! A Kubernetes API server with what connects to it (informers, a controller, a leader election),
-//! moved to the standby. The clients are in `kubernetes/clients/`, a program in Go.
+//! Moves a real Kubernetes API server to the standby, and checks its clients (informers, a
+//! controller and a leader election), which are the Go program in `kubernetes/clients/`. The
+//! submodules provide the API server, and test the Kubernetes guide and manifests.
 
 pub(crate) mod api_server;
 mod forwarder;
@@ -18,18 +19,18 @@ use crate::harness::{Cluster, Syncer, Version, attach_seeded, eventually, read_k
 use crate::program::{ANSWERS_WITHIN, Program};
 
 const BURST: &str = "burst 3000";
-/// The standby gets these at once, so it merges them.
+/// Written while the standby is paused, so that these revisions arrive as a backlog.
 const BACKLOG: &str = "burst 1000";
-/// Some of these are lost.
+/// Written after the instance is killed, so that the failover loses them.
 const LOST: &str = "burst 1000";
-/// How long clients work before and after a move.
+/// How long the clients run before and after a move.
 const WORK: Duration = Duration::from_secs(5);
-/// Informers need 5 seconds on a machine that has nothing else to do.
+/// Informers need 5 seconds even on an idle machine.
 const RIGHT_WITHIN: Duration = Duration::from_secs(20);
 const CONFLICTS_WITHIN_MS: i64 = 1_000;
-/// What Kubernetes' own components have.
+/// The leader election lease duration of Kubernetes' own components.
 const LEASE: &str = "15s";
-/// For an API server that starts, or a promotion, on a machine that is busy.
+/// Long enough for an API server restart or a promotion on a busy machine.
 const LONG_LEASE: &str = "60s";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ struct World {
 }
 
 impl World {
-    /// Leaders give up after two thirds of `lease` without an answer.
+    /// A leader steps down after two thirds of `lease` without a response.
     async fn start(lease: &str) -> Result<Self> {
         let cluster = || Cluster::builder(Version::V3_6).no_fsync().start();
         let (primary, mut standby) = tokio::try_join!(cluster(), cluster())?;
@@ -69,7 +70,8 @@ impl World {
         })
     }
 
-    /// Returns as soon as the API server answers again.
+    /// Points the API server at the standby. If the API server is restarted, waits until it is
+    /// ready.
     async fn move_to_standby(&mut self, server: Server) -> Result<()> {
         let to = self.standby.client_address(0)?;
         self.clients.ask("moved").await?;
@@ -83,7 +85,7 @@ impl World {
         Ok(())
     }
 
-    /// What the informers should have: revisions and contents, as etcd has them.
+    /// The objects that the informers should have, with the revisions and contents stored in etcd.
     async fn stored(&self) -> Result<Value> {
         let (_, keys) = read_keys(&self.standby.client().await?).await?;
         let mut objects = Map::new();
@@ -105,8 +107,9 @@ impl World {
         Ok(Value::Object(objects))
     }
 
-    /// Waits until informers and lists are right, while nobody writes; how long that took once the
-    /// API server had found its etcd, which it looks for less and less often while there is none.
+    /// Waits until informers and lists match etcd; writes must be paused. Returns the time that
+    /// this took after the API server had reconnected to etcd, which it retries with a growing
+    /// backoff.
     async fn informed(&mut self) -> Result<Duration> {
         let stored = self.stored().await?;
         self.clients.ask("list").await?;
@@ -127,7 +130,8 @@ impl World {
         Ok(began.elapsed())
     }
 
-    /// Lets clients work on the standby, and checks what they have seen since they were started.
+    /// Runs the clients on the standby, then checks everything that they observed since they
+    /// started.
     async fn check(&mut self, server: Server) -> Result<Value> {
         tokio::time::sleep(WORK).await;
         self.clients.ask("touch").await?;
@@ -149,7 +153,7 @@ impl World {
     }
 }
 
-/// Objects that are not the same on both sides.
+/// Describes the objects that differ.
 fn differences(expected: &Value, found: &Value) -> Vec<String> {
     let (Some(expected), Some(found)) = (expected.as_object(), found.as_object()) else {
         return vec!["no objects".to_owned()];
@@ -197,7 +201,7 @@ async fn switched(server: Server, is_busy: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubernetes_notices_a_pause() -> Result<()> {
+async fn kubernetes_only_pauses_during_a_switchover() -> Result<()> {
     for server in [Server::GoesOn, Server::StartsAnew] {
         for is_busy in [false, true] {
             Box::pin(switched(server, is_busy)).await?;
@@ -206,7 +210,7 @@ async fn kubernetes_notices_a_pause() -> Result<()> {
     Ok(())
 }
 
-/// The standby never gets the last thousand changes, which the clients have seen.
+/// A failover that loses the last thousand changes, which the clients have already seen.
 async fn promoted(server: Server) -> Result<()> {
     println!("promote, the API server {server:?}");
     let mut world = World::start(LONG_LEASE).await?;
@@ -239,7 +243,7 @@ async fn promoted(server: Server) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubernetes_is_right_after_a_loss() -> Result<()> {
+async fn kubernetes_recovers_from_a_failover_with_data_loss() -> Result<()> {
     for server in [Server::GoesOn, Server::StartsAnew] {
         Box::pin(promoted(server)).await?;
     }

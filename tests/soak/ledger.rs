@@ -1,4 +1,4 @@
-//! What the ledger costs the standby: bytes for each key, and bytes that are written beside the keys.
+//! Measures the ledger's cost on the standby: its size per key, and the additional bytes written.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const KEYS: usize = 100_000;
 const SECONDS: u64 = 90;
 const OURS: &[u8] = b"-etcd-syncer-meta-/";
 
-/// Bytes of keys and values that are put, by what they are, until `END` is.
+/// Sums the bytes put into the standby, by category (keys, ledger, checkpoint), until the key `END`
+/// arrives.
 async fn weigh(standby: &Cluster) -> Result<JoinHandle<BTreeMap<&'static str, u64>>> {
     let mut client = standby.client().await?;
     let options = WatchOptions::new().with_all_keys();
@@ -41,7 +42,7 @@ async fn weigh(standby: &Cluster) -> Result<JoinHandle<BTreeMap<&'static str, u6
 const END: &str = "the end";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_ledger_costs() -> Result<()> {
+async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
     let version = Version::V3_6;
     let primary = Cluster::builder(version).no_fsync().start().await?;
     let standby = Cluster::builder(version).no_fsync().start().await?;

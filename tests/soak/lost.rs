@@ -1,5 +1,5 @@
-//! All members of a primary are lost at once, under load: how long until the standby takes writes, and
-//! what clients find there.
+//! Tests a failover after the whole primary is lost under load: how long it takes until the standby
+//! accepts writes, and which keys, leases and users the clients find there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::harness::{
     wait_same_keys_and_values,
 };
 
-/// Of each cluster: six on two processors would be what is measured.
+/// Members per cluster. With three each, the test would only measure contention for two cores.
 const MEMBERS: usize = 1;
 const KEYS: usize = 100_000;
 const LEASES: usize = 10_000;
-/// Each second client of a lease is gone by the time that the primary is lost.
+/// Half of the lease holders stop renewing before the primary is lost.
 const LIVING: usize = LEASES / 2;
 const TTL: i64 = 60;
 const PUTS_PER_SECOND: usize = 1_000;
@@ -60,8 +60,8 @@ async fn grant(client: &Client, ids: &[i64]) -> Result<()> {
     Ok(())
 }
 
-/// Renews leases at the cluster of the moment until one is lost, or it is told to end; how many
-/// clients have lost theirs.
+/// Renews leases on the current cluster until `stop` is set. Returns the number of leases that
+/// expired.
 async fn keep_alive(ids: Vec<i64>, at: watch::Receiver<Client>, stop: Arc<AtomicBool>) -> usize {
     let mut lost = BTreeSet::new();
     while !stop.load(Ordering::Relaxed) {
@@ -89,7 +89,7 @@ async fn keep_alive(ids: Vec<i64>, at: watch::Receiver<Client>, stop: Arc<Atomic
     lost.len()
 }
 
-/// Puts new keys until the primary is gone; the revision of each that was acknowledged.
+/// Puts new keys until the primary is lost. Returns each acknowledged key with its revision.
 async fn write(client: Client, writer: usize, total: Arc<AtomicUsize>) -> Vec<(String, i64)> {
     let mut kv = client.kv_client();
     let pause = Duration::from_secs(1) * u32::try_from(WRITERS).unwrap_or(1);
@@ -211,7 +211,7 @@ async fn lose(from: Version, to: Version) -> Result<()> {
     Ok(())
 }
 
-/// Everything up to the revision that the report names is there, and nothing after it.
+/// Checks that the standby has every write up to the reported revision, and no later one.
 async fn check_writes(
     standby: &Client,
     writers: JoinSet<Vec<(String, i64)>>,
@@ -237,6 +237,6 @@ async fn check_writes(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_of_3_5_is_lost_under_load() -> Result<()> {
+async fn failover_under_load_from_3_5_to_3_6() -> Result<()> {
     Box::pin(lose(Version::V3_5, Version::V3_6)).await
 }

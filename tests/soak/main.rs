@@ -1,11 +1,11 @@
-//! What takes minutes, and so has a target of its own: what a learner costs its primary (its
-//! presence, its stop and its death, side by side with a primary that has none), large snapshots and
-//! absences, whatever may happen to a primary while entries wait, the load of a service registry,
-//! writes while users change, clients of the official library and of Kubernetes that are moved, a
-//! control plane and a loaded primary that are lost, comparisons of both clusters under load, a
-//! process that is killed a hundred times, two replicas that take over from each other as often, cut
-//! links, certificates that are renewed, recorded clients across moves, and upgrades from released
-//! versions.
+//! The soak tests: tests and measurements that take minutes, run by `make soak`.
+//!
+//! * Costs for the primary and the standby, and sizing figures.
+//! * Replication under load: bursts, large snapshots, lease churn, user changes, certificate
+//!   renewal and repairs.
+//! * Faults: kills, takeovers, partitions, changes to a cluster, and random fault schedules.
+//! * Switchover and failover with real clients, Kubernetes and Patroni.
+//! * The watch and ZooKeeper sources, and upgrades from earlier releases.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,12 +1,13 @@
-//! Hosts of their own for two replicas: network namespaces, with a link for each thing that they
-//! talk to. A link that is cut loses everything and tells nobody.
+//! Simulates two hosts for the partition tests. Each instance runs in a network namespace with
+//! separate links to the primary, the standby and the other instance. A cut link silently drops all
+//! packets.
 //!
 //! ```text
-//!     10.N.1.1 primary ---- replica 0 ---- standby 10.N.2.1
-//!                 |         10.N.10.2         |
-//!                 |             |             |
-//!                 +-------- replica 1 --------+
-//!                           10.N.11.2
+//!     10.N.1.1 primary ---- instance 0 ---- standby 10.N.2.1
+//!                 |          10.N.10.2         |
+//!                 |              |             |
+//!                 +-------- instance 1 --------+
+//!                            10.N.11.2
 //! ```
 
 use std::process::Command;
@@ -15,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::Host;
 
-/// What a replica is linked with.
+/// The far end of one of an instance's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum To {
     Primary,
@@ -23,14 +24,14 @@ pub(crate) enum To {
     Other,
 }
 
-/// Removed with its drop. Needs root.
+/// The namespaces and addresses, which are deleted on drop. Requires root.
 pub(crate) struct Network {
-    /// Second number of all addresses.
+    /// The second octet of all addresses.
     n: u32,
     tag: u32,
 }
 
-/// Runs a command of words that have no spaces.
+/// Runs a command line that is split at whitespace, without any quoting.
 fn run(command: &str) -> Result<()> {
     let mut words = command.split_whitespace();
     let program = words.next().context("no program")?;
@@ -42,7 +43,7 @@ fn run(command: &str) -> Result<()> {
 }
 
 impl Network {
-    /// Two hosts that reach everything.
+    /// Creates both hosts with all links up.
     pub(crate) fn new() -> Result<Self> {
         let tag = std::process::id() % 1_000_000;
         let network = Self {
@@ -114,7 +115,7 @@ impl Network {
         format!("10.{}.{}.2", self.n, 10 + replica)
     }
 
-    /// Where a replica runs.
+    /// The network location of an instance.
     pub(crate) fn host(&self, replica: u32) -> Host {
         Host {
             namespace: Some(self.namespace(replica)),
@@ -123,7 +124,7 @@ impl Network {
         }
     }
 
-    /// Cuts a link of a replica, or mends it.
+    /// Cuts or restores one of an instance's links.
     pub(crate) fn set(&self, replica: u32, to: To, is_cut: bool) -> Result<()> {
         let (inside, outside) = match to {
             To::Primary => (
@@ -144,7 +145,7 @@ impl Network {
             format!("tc -n {namespace} qdisc VERB dev {inside} root"),
             outside,
         ] {
-            // A queue without room.
+            // A queue of length zero drops every packet.
             let command = if is_cut {
                 end.replace("VERB", "add") + " pfifo limit 0"
             } else {

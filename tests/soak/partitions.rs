@@ -1,5 +1,5 @@
-//! Two replicas on hosts of their own that lose sight of the primary, of the standby, or of each
-//! other, and a standby that loses its leader and its quorum.
+//! Tests two instances under network partitions from the primary, the standby or each other, and
+//! with a standby that loses its leader and then its quorum.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,8 @@ use crate::network::{Network, To};
 use crate::world::World;
 
 const SOON: Duration = Duration::from_secs(60);
-/// Longer than a lock lives that nobody renews, and than a holder waits for its primary.
+/// Longer than the lock's TTL, and longer than the active instance waits for an unreachable
+/// primary.
 const LONG: Duration = Duration::from_secs(12);
 
 struct Pair {
@@ -19,7 +20,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// How often a replica has got the lock.
+    /// How many times the lock has been acquired.
     fn turns(&self) -> Result<usize> {
         let logs = self.replicas.iter().map(Syncer::log);
         let logs = logs.collect::<Result<String>>()?;
@@ -36,7 +37,7 @@ impl Pair {
         Ok([one, two])
     }
 
-    /// One writes and the other one waits, whoever it is.
+    /// Waits until one instance is active and the other is waiting, in either order.
     async fn wait_for_one(&mut self) -> Result<()> {
         self.holder = eventually("one writes, one waits", SOON, async || {
             let phases = self.phases().await?;
@@ -52,7 +53,8 @@ impl Pair {
     }
 }
 
-/// Cuts the holder off until the other one has taken over.
+/// Cuts these links of the active instance, checks that the other instance takes over once (or not
+/// at all, if only the link between them is cut), and restores the links.
 async fn lose(pair: &mut Pair, network: &Network, cut: &[To]) -> Result<()> {
     let (holder, turns) = (pair.holder, pair.turns()?);
     let number = u32::try_from(holder)?;
@@ -125,7 +127,7 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
     world.end().await
 }
 
-/// The standby loses its leader, and later its quorum.
+/// Kills the standby's leader, and later pauses enough members to lose the quorum.
 async fn shake(standby: &mut Cluster, pair: &mut Pair) -> Result<()> {
     let turns = pair.turns()?;
     let leader = standby.leader().await?;

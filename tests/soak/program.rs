@@ -1,5 +1,5 @@
-//! Clients in Go, with the libraries that programs in the field have. They obey lines, and answer
-//! each with one of JSON.
+//! Builds and drives the Go test clients, which use the same libraries as real applications. A
+//! client reads one command per line, and responds to each with a line of JSON.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,7 +21,7 @@ pub(crate) async fn install(script: &str) -> Result<PathBuf> {
     Ok(String::from_utf8(output.stdout)?.trim_end().into())
 }
 
-/// Runs `go` in a folder below `tests/soak`.
+/// Runs `go` in a directory below `tests/soak`.
 pub(crate) async fn go(folder: &str, args: &[&str]) -> Result<()> {
     let soak = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/soak");
     let mut go = Command::new("go");
@@ -40,9 +40,10 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Builds the module in this folder below `tests/soak`, starts it, and returns once it is ready.
+    /// Builds the Go module in this directory below `tests/soak`, starts it, and waits until it is
+    /// ready.
     pub(crate) async fn start(module: &str, args: &[String]) -> Result<Self> {
-        // Go leaves it as it is if nothing has changed.
+        // Go skips the build if the binary is up to date.
         let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(module.replace('/', "-"));
         let output = program.to_str().context("a path in UTF-8")?;
         go(module, &["build", "-trimpath", "-o", output]).await?;

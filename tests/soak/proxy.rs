@@ -1,4 +1,5 @@
-//! TCP proxies on the loopback address, with a condition for each direction of each route.
+//! TCP proxies on the loopback address that inject faults for the soak tests. Each direction of
+//! each route can be cut, delayed or stalled.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,29 +13,29 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 const CHUNK_BYTES: usize = 16 << 10;
-/// Chunks on their way in one direction, before the sender has to wait.
+/// The number of chunks buffered in one direction before the sender blocks.
 const CHUNKS_MAX: usize = 1_024;
 
-/// A group of connections. Numbers are those of syncers.
+/// A group of connections. A number identifies an instance of etcd-syncer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Route {
-    /// From the syncers to the primary's peer ports.
+    /// From the instances to the primary's peer ports.
     ToPrimaryPeers,
     /// From the primary's voters to the same ports.
     BetweenVoters,
-    /// From the syncers to the primary's client ports.
+    /// From the instances to the primary's client ports.
     ToPrimaryClients,
-    /// From the voters and the other syncer to this one's peer port.
+    /// From the voters and the other instance to this instance's peer port.
     ToSyncer(usize),
-    /// From this syncer to the standby's client ports.
+    /// From this instance to the standby's client ports.
     ToStandby(usize),
-    /// From the syncers to the standby's peer ports.
+    /// From the instances to the standby's peer ports.
     ToStandbyPeers,
-    /// From the test's own clients to a cluster. Never disturbed.
+    /// From the test's own clients to a cluster. Never has faults.
     FromClients,
 }
 
-/// As seen by the side that dials.
+/// The direction of traffic, as seen by the side that connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Direction {
     Out,
@@ -46,16 +47,17 @@ pub(super) enum Direction {
 pub(super) enum Condition {
     #[default]
     Open,
-    /// The next bytes are lost, and end the connection.
+    /// The next bytes are dropped, and the connection is closed.
     Cut,
     Delayed(Duration),
-    /// Bytes arrive only after the fault, even if their sender has died by then.
+    /// Bytes are held back until the fault ends, and are then delivered even if their sender has
+    /// died.
     Silent,
 }
 
 type Conditions = HashMap<(Route, Direction), Condition>;
 
-/// Dropping it closes all ports and connections.
+/// A set of proxies. Dropping it closes all ports and connections.
 #[derive(Default)]
 pub(super) struct Proxies {
     conditions: watch::Sender<Conditions>,
@@ -65,7 +67,7 @@ pub(super) struct Proxies {
 }
 
 impl Proxies {
-    /// A URL that leads to `url`.
+    /// Starts a proxy for `url`, and returns the proxy's URL.
     pub(super) async fn open(&mut self, route: Route, url: &str) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
@@ -79,7 +81,7 @@ impl Proxies {
                 let (dialer, _) = listener.accept().await.expect("accept a connection");
                 let target = target.borrow().clone();
                 connections.spawn(connect(dialer, target, route, conditions.clone()));
-                // A connection that fails is closed, which its two ends see.
+                // Ignore the results: both peers notice when a failed connection closes.
                 while connections.try_join_next().is_some() {}
             }
         });
@@ -94,7 +96,7 @@ impl Proxies {
         Ok(opened)
     }
 
-    /// New connections to this proxy lead to `url`.
+    /// Sends this proxy's new connections to `url`.
     pub(super) fn redirect(&self, proxy_url: &str, url: &str) -> Result<()> {
         let (_, address) = url.split_once("://").context("a URL without a scheme")?;
         let target = self.targets.get(proxy_url).context("no such proxy")?;
@@ -138,7 +140,7 @@ async fn connect(
     Ok(())
 }
 
-/// Voters and syncers dial the same advertised URL; the user agent tells them apart.
+/// Voters and etcd-syncer connect to the same advertised URL; the user agent distinguishes them.
 async fn is_etcd(dialer: &TcpStream) -> Result<bool> {
     let mut head = [0; 512];
     let length = dialer.peek(&mut head).await?;
@@ -155,7 +157,7 @@ async fn forward(
     let reading = async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            // A reset travels like the end of the stream: as an empty chunk, behind the data.
+            // A reset is forwarded like the end of the stream: as an empty chunk, after the data.
             let length = from.read(&mut buffer).await.unwrap_or(0);
             queue
                 .send((Instant::now(), buffer[..length].to_vec()))

@@ -1,5 +1,6 @@
-//! The load of a service registry: each instance has a lease of its own, kept alive, and a key. Some
-//! sign off, some just vanish, others come. The standby follows each within a second.
+//! Simulates a service registry, in which each service instance has a key and renews its own lease.
+//! Some deregister, some disappear, and new ones register. Each change must reach the standby
+//! within a second.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,7 +23,7 @@ fn setting(name: &str, default: usize) -> usize {
     found.and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// The leases that are kept alive; those of one keeper by number.
+/// The leases to keep alive, each with the number of the keeper task that renews it.
 #[derive(Debug, Default)]
 struct Alive(Mutex<BTreeMap<i64, usize>>);
 
@@ -48,7 +49,7 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
             let opened = client.lease_client().keep_alive(*first).await;
             let (mut keeper, mut answers) = match opened {
                 Ok(opened) => opened,
-                // The first one was revoked in this moment.
+                // The first lease was just revoked.
                 Err(_) => continue,
             };
             let count = ids.len();
@@ -71,7 +72,7 @@ async fn keep(client: Client, keeper: usize, alive: Arc<Alive>) -> Result<()> {
     }
 }
 
-/// Instances sign on: a lease and a key each.
+/// Registers service instances, each with a lease and a key.
 async fn sign_on(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Result<()> {
     let mut tasks = JoinSet::new();
     for chunk in ids.chunks(ids.len().div_ceil(CLIENTS).max(1)) {
@@ -141,7 +142,7 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     churn.run(seconds, rate).await?;
     let cpu = (syncer.cpu_seconds()? - cpu) / seconds as f64;
 
-    // Those that vanished are gone when their TTL is over.
+    // Wait for the leases of the vanished service instances to expire.
     tokio::time::sleep(Duration::from_secs(20)).await;
     let came = delays(&there, &here, true);
     let went = delays(&there, &here, false);
@@ -156,17 +157,18 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     wait_same(&primary, &standby, Duration::from_secs(120)).await
 }
 
-/// Who comes and goes.
+/// Registers and removes service instances at a steady rate.
 struct Churn {
     endpoints: Vec<String>,
     alive: Arc<Alive>,
-    /// In the order of their ids, which have no gaps.
+    /// The registered service instances, in the order of their consecutive ids.
     present: VecDeque<i64>,
     next: i64,
 }
 
 impl Churn {
-    /// Each second half of `rate` sign off, half vanish, and as many come.
+    /// Each second, `rate` service instances register and as many leave: half revoke their lease,
+    /// and half just stop renewing it.
     async fn run(&mut self, seconds: usize, rate: usize) -> Result<()> {
         let mut client = connect(&self.endpoints).await?;
         for _ in 0..seconds {

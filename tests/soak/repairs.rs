@@ -1,4 +1,5 @@
-//! Comparisons while 2,000 keys are written each second, and differences of every kind.
+//! Tests `check` and `check --repair` under 2,000 writes per second: they must report no false
+//! differences, and must find every kind of planted difference.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,12 +16,12 @@ const ROUNDS: usize = 10;
 const PUTS_PER_SECOND: usize = 2_000;
 const WORKERS: usize = 20;
 const KEYS: usize = 20_000;
-/// Differences of each kind of a key.
+/// The number of planted key differences of each kind.
 const EACH: usize = 12;
 const USERS: usize = 6;
 const ROLES: usize = 5;
 
-/// Puts, and now and then deletes, keys that nobody else touches.
+/// Puts, and occasionally deletes, keys that only this worker uses.
 async fn write(client: Client, worker: usize, total: Arc<AtomicUsize>, stop: Arc<AtomicBool>) {
     let mut kv = client.kv_client();
     let each = PUTS_PER_SECOND / WORKERS;
@@ -105,7 +106,7 @@ async fn check(primary: &Cluster, standby: &Cluster, more: &[&str]) -> Result<(i
     Ok((code, report.with_context(|| format!("{output:?}"))?))
 }
 
-/// Changes the database of one member as a fault would, behind etcd's back.
+/// Simulates disk corruption by editing a value in one member's database file.
 async fn drift(primary: &mut Cluster, member: usize) -> Result<()> {
     primary.stop(member).await?;
     let path = primary.database(member)?;
@@ -172,7 +173,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
         "{report}"
     );
     println!("found {} differences", 4 * EACH + users + 1);
-    // As the report says.
+    // Replace the member, as the report advises.
     primary.remove_member(id).await?;
     primary.add_member().await?;
     let (code, report) = check(&primary, &standby, &["--members"]).await?;
@@ -183,6 +184,6 @@ async fn compare(from: Version, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sixty_differences_are_found_under_load_and_mended() -> Result<()> {
+async fn sixty_differences_are_found_and_repaired_under_load() -> Result<()> {
     Box::pin(compare(Version::V3_5, Version::V3_6)).await
 }

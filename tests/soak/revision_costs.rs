@@ -1,5 +1,5 @@
-//! What the revisions of the primary cost the standby, beside as few as possible: bytes written for
-//! each put, and growth of the database, at a steady rate.
+//! Measures what preserving the primary's revisions costs the standby, compared with
+//! `--revisions=any`: bytes written per put, and database growth at a steady write rate.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ const SETTLED_AFTER: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     revision: f64,
-    /// Of the write-ahead log.
+    /// Bytes written to the write-ahead log.
     log_bytes: f64,
-    /// What the kernel wrote for the process, the log and the database.
+    /// All bytes that the process wrote to disk, for the log and the database.
     disk_bytes: f64,
     database_bytes: f64,
 }
@@ -74,7 +74,7 @@ async fn costs(revisions: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_revisions_cost() -> Result<()> {
+async fn measure_the_cost_of_preserving_revisions() -> Result<()> {
     for revisions in ["same", "any"] {
         Box::pin(costs(revisions)).await?;
     }

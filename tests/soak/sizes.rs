@@ -1,5 +1,5 @@
-//! What a stream needs by the number of keys: memory, disk and bytes on the way. The guide to sizing has
-//! these figures.
+//! Measures a stream's memory, disk and network use by number of keys, for the figures in the
+//! sizing guide.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Large snapshots, absences and restarts: what each costs, and that all is equal afterwards.
+//! Tests large snapshots, long outages of etcd-syncer and rolling restarts of the primary. Each
+//! test prints the cost, and checks that the clusters are equal afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,7 +28,7 @@ fn value(seed: usize) -> Vec<u8> {
     (0..VALUE_BYTES).map(|_| rng.u8(..)).collect()
 }
 
-/// Fills a primary by large transactions.
+/// Fills a primary using large transactions.
 pub(crate) async fn fill(primary: &Cluster, keys: usize) -> Result<()> {
     let started = Instant::now();
     let mut workers = Vec::new();
@@ -60,7 +61,7 @@ pub(crate) async fn fill(primary: &Cluster, keys: usize) -> Result<()> {
     Ok(())
 }
 
-/// Writes at a rate until it is told to stop.
+/// Writes at a fixed rate until stopped.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -88,7 +89,7 @@ impl Load {
                     let value = value(number + i);
                     async move { client.put(key, value, None).await }
                 });
-                // A member that restarts refuses some; what matters is what was taken.
+                // Some puts fail while a member restarts; count only the successful ones.
                 for put in futures_util::future::join_all(puts).await {
                     if put.is_ok() {
                         counted.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +144,7 @@ async fn restarted(syncer: &mut Syncer, what: &str) -> Result<()> {
     Ok(())
 }
 
-/// Attaches to a large primary whose log is cut, under load.
+/// Attaches under load to a large primary whose raft log is compacted.
 async fn large(version: Version) -> Result<()> {
     let keys = setting("ETCD_SYNCER_TEST_KEYS", 1_000_000);
     println!("{version:?}: {keys} keys of {VALUE_BYTES} bytes");
@@ -192,12 +193,12 @@ async fn large(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// Down for a minute under 2,000 writes/s.
+/// Stops the instance for a minute under 2,000 writes/s, and expects this number of snapshots.
 async fn away(version: Version, expected: usize) -> Result<()> {
     let (keys, changing) = (200_000, 20_000);
     let mut builder = Cluster::builder(version).members(3).no_fsync();
     if expected == 0 {
-        // A minute's writes are more than 3.5 keeps by default.
+        // A minute of writes exceeds what etcd 3.5 retains by default.
         builder = builder.snapshot_count(200_000);
     }
     let primary = builder.start().await?;
@@ -209,7 +210,7 @@ async fn away(version: Version, expected: usize) -> Result<()> {
         Duration::from_secs(60),
     )
     .await?;
-    // As long as a leader keeps its log for the sake of a snapshot that it has sent.
+    // A leader postpones log compaction for 30 seconds after it has sent a snapshot.
     tokio::time::sleep(Duration::from_secs(32)).await;
     let before = syncer.installations()?.len();
     let load = Load::start(&primary, 2_000, changing);
@@ -256,8 +257,9 @@ async fn away(version: Version, expected: usize) -> Result<()> {
     Ok(())
 }
 
-/// Away until the log is cut, at a rate that a standby gets one revision at a time of: afterwards every
-/// field of every key is as if the process had never been away, but for two that were merged.
+/// Stops the instance until the raft log is compacted, at a write rate that allows exact replay.
+/// Afterwards every field of every key must be as if there had been no outage, except for up to two
+/// keys whose revisions were merged.
 async fn exact_after(version: Version) -> Result<()> {
     let primary = Cluster::builder(version).no_fsync().start();
     let standby = Cluster::builder(Version::V3_6).no_fsync().start();
@@ -283,13 +285,14 @@ async fn exact_after(version: Version) -> Result<()> {
     let installations = syncer.installations()?;
     println!("{version:?}: {writes} writes, both at revision {revision}; {installations:?}");
     ensure!(!installations.is_empty(), "the log was not cut");
-    // An entry without a revision that came last before the kill cost one; then two were merged.
+    // If the last entry before the kill had no revision, writing it used up a standby revision, and
+    // two revisions were then merged.
     let merged = merged(&keys, &copies)?;
     ensure!(merged.len() <= 2, "{merged:?}");
     Ok(())
 }
 
-/// All members restart, one after the other, under 1,000 writes/s.
+/// Restarts all members one after the other under 1,000 writes/s.
 async fn rolling(version: Version) -> Result<()> {
     let keys = 20_000;
     let mut primary = Cluster::builder(version)
@@ -334,8 +337,8 @@ macro_rules! soak {
 soak!(a_large_primary_is_attached_3_4, large(Version::V3_4));
 soak!(a_large_primary_is_attached_3_6, large(Version::V3_6));
 soak!(a_large_primary_is_attached_3_7, large(Version::V3_7));
-soak!(a_minute_away_costs_a_snapshot_3_7, away(Version::V3_7, 1));
-soak!(a_minute_away_costs_no_snapshot_3_5, away(Version::V3_5, 0));
-soak!(revisions_after_minutes_away_3_7, exact_after(Version::V3_7));
+soak!(long_outage_needs_a_snapshot_3_7, away(Version::V3_7, 1));
+soak!(long_outage_needs_no_snapshot_3_5, away(Version::V3_5, 0));
+soak!(revisions_survive_an_outage_3_7, exact_after(Version::V3_7));
 soak!(a_rolling_restart_3_6, rolling(Version::V3_6));
 soak!(a_rolling_restart_3_7, rolling(Version::V3_7));

@@ -1,4 +1,5 @@
-//! etcd 3.6.0 to 3.6.11 answer `Status` only to role root.
+//! Tests a read-only user on a primary that restricts `Status` to the root role, as etcd 3.6.0 to
+//! 3.6.11 do.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::harness::{Binaries, Cluster, PASSWORD, Syncer, Version, attach_within
 const SOON: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_that_only_reads_is_in_sync_and_sees_a_living_primary() -> Result<()> {
+async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).no_fsync();
     let primary = cluster().start_from(Binaries::of("3.6.11")?).await?;
     let standby = cluster().start().await?;

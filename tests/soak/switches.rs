@@ -1,4 +1,5 @@
-//! Planned switch-overs under full load, there and back again: nothing that was acknowledged is lost.
+//! Runs repeated switchovers and failbacks under full load, and checks that no acknowledged write
+//! is lost.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,19 +13,19 @@ use crate::harness::{
     Cluster, Syncer, Version, attach, report, wait_phase, wait_same_keys_and_values,
 };
 
-/// Switch-overs, half of them back, unless the environment says otherwise.
+/// The default of `ETCD_SYNCER_TEST_SWITCHES`. Every second switchover is a failback.
 const SWITCHES: usize = 20;
 const WRITERS: usize = 16;
-/// Keys of each writer, written in turns.
+/// The number of keys that each writer cycles through.
 const SLOTS: usize = 100;
 const LEASES: i64 = 1_000;
 const LEASE_TTL: i64 = 3_600;
 const SOON: Duration = Duration::from_secs(120);
 
-/// What one writer knows to be written: the last number of each of its keys.
+/// The last acknowledged number for each key of one writer.
 type Acknowledged = Arc<Mutex<Vec<u64>>>;
 
-/// The last acknowledgement, and the longest time between two since that was asked last.
+/// The time of the last acknowledged write, and the longest gap between two since the last reset.
 #[derive(Debug)]
 struct Pulse {
     last: Instant,
@@ -35,7 +36,7 @@ fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Writes rising numbers as fast as it can, to whatever cluster it is told; none when it is to end.
+/// Writes increasing numbers at full speed to the cluster in `place`, until that is `None`.
 async fn write(
     writer: usize,
     place: watch::Receiver<Option<Client>>,
@@ -65,7 +66,7 @@ async fn write(
 }
 
 struct World {
-    /// Each with a syncer to the other one, once it was a primary.
+    /// Each cluster with the instance that replicates from it, once it has been the primary.
     clusters: [(Cluster, Option<Syncer>); 2],
     place: watch::Sender<Option<Client>>,
     acknowledged: Vec<Acknowledged>,
@@ -74,7 +75,7 @@ struct World {
 }
 
 impl World {
-    /// What is acknowledged before the question must be in the answer, or something later.
+    /// Checks that each key has the number that was acknowledged before the read, or a later one.
     async fn check(&self, cluster: &Cluster) -> Result<()> {
         let mut client = cluster.client().await?;
         for (writer, acknowledged) in self.acknowledged.iter().enumerate() {
@@ -101,8 +102,8 @@ impl World {
         Ok(())
     }
 
-    /// Moves clients from one cluster to the other, and makes the first one the standby. Returns how
-    /// long nobody could write, in milliseconds.
+    /// Moves the clients to the other cluster, and makes the old primary the standby. Returns the
+    /// write downtime in milliseconds.
     async fn switch(&mut self, from: usize) -> Result<u128> {
         let to = 1 - from;
         let urls = self.clusters[from].0.client_endpoints().join(",");
@@ -181,7 +182,7 @@ async fn leases(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switches_lose_nothing() -> Result<()> {
+async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let switches = std::env::var("ETCD_SYNCER_TEST_SWITCHES");
     let switches = switches.ok().map_or(Ok(SWITCHES), |count| count.parse())?;
     let cluster = |version| Cluster::builder(version).no_fsync().start();

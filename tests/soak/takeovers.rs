@@ -1,4 +1,5 @@
-//! Two replicas that take over from each other, under load: how long the standby stands still.
+//! Measures how long replication stalls when two instances repeatedly take over from each other
+//! under load.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::world::World;
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// How a holder loses the lock.
+/// How the active instance loses the lock.
 #[derive(Clone, Copy, Debug)]
 enum End {
     Killed,
@@ -18,7 +19,7 @@ enum End {
     Paused,
 }
 
-/// Ends the holder, and starts it again once the other one writes.
+/// Stops the active instance, and brings it back once the other instance is streaming.
 async fn take_over(how: End, holder: &mut Syncer, other: &mut Syncer) -> Result<()> {
     match how {
         End::Killed => holder.kill()?,
@@ -43,7 +44,7 @@ async fn take_over(how: End, holder: &mut Syncer, other: &mut Syncer) -> Result<
     wait_phase(holder, "waiting").await
 }
 
-/// Prints how long changes took to come over, at worst, in each of these takeovers.
+/// Runs takeovers, and prints the maximum replication lag during each.
 async fn takeovers(from: Version, to: Version, how: End, rounds: usize) -> Result<()> {
     let chosen = std::env::var("ETCD_SYNCER_TEST_TAKEOVERS");
     let rounds = chosen.ok().map_or(Ok(rounds), |rounds| rounds.parse())?;
@@ -61,7 +62,7 @@ async fn takeovers(from: Version, to: Version, how: End, rounds: usize) -> Resul
         let taking = async {
             take_over(how, &mut holder, &mut other).await?;
             let took = world.settle(&round).await?;
-            // The primary may have cut its log meanwhile, and sent a snapshot.
+            // The primary may have compacted its raft log meanwhile, and sent a snapshot.
             wait_phase(&mut other, "streaming").await?;
             anyhow::Ok(took)
         };

@@ -1,4 +1,5 @@
-//! A primary and a standby with auth enabled, under load, while passwords and roles change.
+//! Measures replication lag with auth enabled on both clusters, while users, passwords and roles
+//! change under load.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,8 @@ async fn client(cluster: &Cluster, name: &str) -> Result<Client> {
         .with_context(|| format!("log in as {name}"))
 }
 
-/// Root, and who writes; hashes cost what they cost by default.
+/// Creates root and the writing user, and enables auth. Password hashes use the default bcrypt
+/// cost.
 async fn enable(primary: &Cluster) -> Result<()> {
     let mut client = primary.client().await?;
     client.user_add("root", WORD, None).await?;
@@ -36,7 +38,7 @@ async fn enable(primary: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// One writer's share of the puts; its keys are new each time.
+/// Sends one writer's share of the puts, each to a new key.
 async fn write(client: Client, worker: usize) -> Result<usize> {
     let mut kv = client.kv_client();
     let each = PUTS_PER_SECOND / WORKERS;
@@ -48,7 +50,8 @@ async fn write(client: Client, worker: usize) -> Result<usize> {
         let key = format!("{PREFIX}{worker:02}/{done:06}");
         match kv.put(key, [7; 256], None).await {
             Ok(_) => done += 1,
-            // Users changed between the check of this request and its entry: for clients to repeat.
+            // The auth revision changed between authenticating this request and applying it. etcd
+            // expects clients to retry.
             Err(error) if error.to_string().contains("auth store is old") => {}
             Err(error) => return Err(error).context("a put failed"),
         }
@@ -56,7 +59,8 @@ async fn write(client: Client, worker: usize) -> Result<usize> {
     Ok(done)
 }
 
-/// Each second a user comes, gets a role and another password, and goes.
+/// Each second, adds a user, grants it a role and changes its password. Deletes every second user
+/// again.
 async fn change(mut root: Client) -> Result<()> {
     for second in 0..SECONDS {
         let started = Instant::now();
@@ -112,7 +116,7 @@ async fn under_load(from: Version, to: Version) -> Result<()> {
     ensure!(delays.len() == written, "{} arrived", delays.len());
     let last = delays.last().context("no put")?;
     ensure!(*last < 1_000, "more than a second behind: {last} ms");
-    // Who was left over gets in with the last password.
+    // A user that was not deleted can log in with its latest password.
     client(&standby, "guest-1").await?;
     ensure!(
         client(&standby, "guest-2").await.is_err(),

@@ -1,4 +1,5 @@
-//! A learner that was made a voter does not slow the primary down, whatever happens to the standby.
+//! Checks that a learner that was promoted to a voter does not stall the primary, whatever happens
+//! to the standby.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, Version, attach, eventually};
 
-/// Sequential puts per second, over two seconds.
+/// Measures sequential puts per second, over two seconds.
 async fn rate(primary: &mut Cluster) -> Result<f64> {
     let leader = primary.leader().await?;
     let mut client = primary.client_of(leader).await?;

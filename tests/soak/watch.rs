@@ -1,4 +1,5 @@
-//! The watch source under faults, against releases that lose events, and its cost to the primary.
+//! Tests the watch source under faults and against etcd versions that lose events, and measures its
+//! impact on the primary.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -39,8 +40,8 @@ async fn pair(from: Version, members: usize, to: Version) -> Result<(Cluster, Cl
     tokio::try_join!(builder(from).members(members).start(), builder(to).start())
 }
 
-/// Random work while each kind of fault happens twice. The primary compacts at the standby's
-/// revision, or at its own if it `overtakes`.
+/// Runs a random workload while each kind of fault occurs twice. The primary is compacted at the
+/// standby's revision, or at its own current revision if `overtakes` is set.
 async fn faults(
     (primary, standby): (&mut Cluster, &Cluster),
     syncer: &mut Syncer,
@@ -87,7 +88,7 @@ async fn faults(
     ensure!(!working.is_finished(), "{:?}", working.await);
     working.abort();
     wait_in_sync(syncer, primary).await?;
-    // Leases without keys come with a poll, and then with the next revision.
+    // Leases without keys are found by polling, and then written with the next revision.
     eventually("the same keys and leases", SOON, async || {
         wait_same(primary, standby, Duration::from_secs(3)).await
     })
@@ -119,8 +120,9 @@ async fn differential(from: Version, to: Version) -> Result<()> {
         .await;
         played.with_context(|| syncer.log().unwrap_or_default())?;
         let (ours, theirs) = (primary.client().await?, standby.client().await?);
-        // A comparison leaves the standby a few revisions ahead.
-        // On its way back it passes the primary's number with older keys, so it must be in sync.
+        // A full comparison leaves the standby a few revisions ahead. While the primary catches up,
+        // the revision numbers can match although the standby's keys are older, so also wait for
+        // "in sync".
         eventually("the primary's revision", SOON, async || {
             for _ in 0..5 {
                 put_last(&ours).await?;
@@ -151,7 +153,7 @@ async fn differential(from: Version, to: Version) -> Result<()> {
     syncer.terminate()?;
     ensure!(syncer.wait_exit(SOON).await? == Some(0));
     assert_same_state(&Dump::read(dump.path())?, &primary).await?;
-    // A comparison leaves a key alone whose value is the same. The promotion writes it again.
+    // A full comparison skips a key whose value is unchanged. The promotion rewrites that key.
     let (_, keys) = read_keys(&primary.client().await?).await?;
     report("promote", &standby, &["--yes"]).await?;
     let (_, mut copies) = read_keys(&standby.client().await?).await?;
@@ -168,7 +170,8 @@ async fn random_work_under_faults() -> Result<()> {
     Ok(())
 }
 
-/// 64 writers put values of this size to 10,000 keys until `is_over`; the longest put.
+/// Runs 64 writers that put values of `bytes` to 10,000 keys until `is_over` accepts a revision.
+/// Returns the latency of the slowest put.
 async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> Result<Duration> {
     let writers = (0..64).map(|_| async {
         let mut longest = Duration::ZERO;
@@ -191,8 +194,9 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
         .unwrap_or_default())
 }
 
-/// A member that cannot queue the news of a compaction forgets it, and skips to its last revision.
-/// Events larger than the window of a slow link keep the queue full.
+/// If a member cannot queue a watch's compaction notice, it drops the notice and skips to its
+/// latest revision. Events larger than the flow control window of a slow connection keep the queue
+/// full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
     let builder = Cluster::builder(Version::V3_4)
@@ -236,7 +240,7 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_stalls_closes_the_watch() -> Result<()> {
+async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
     let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
     let mut syncer = watching(
         &primary,
@@ -256,7 +260,7 @@ async fn a_standby_that_stalls_closes_the_watch() -> Result<()> {
         .await?;
     standby.resume(0)?;
     assert_aligned(&primary, &standby).await?;
-    // The last revision alone fills the buffer, and comes again with each new watch.
+    // This one revision fills the buffer, and every new watch delivers it again.
     let mut client = primary.client().await?;
     for number in 0..200 {
         client
@@ -279,7 +283,8 @@ async fn a_standby_that_stalls_closes_the_watch() -> Result<()> {
     Ok(())
 }
 
-/// `ETCD_SYNCER_WATCH_CATCH_UP_MAX=100000000` shows the harm of catching up by the watch.
+/// Set `ETCD_SYNCER_WATCH_CATCH_UP_MAX=100000000` to see how catching up through the watch would
+/// stall the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coming_back_after_a_minute_does_not_stall_the_primary() -> Result<()> {
     let (primary, mut standby) = pair(Version::V3_6, 1, Version::V3_6).await?;
@@ -343,7 +348,7 @@ async fn etcd_3_3_moves_to_3_7() -> Result<()> {
     Ok(())
 }
 
-/// Auth is enabled only meanwhile.
+/// Seeds as a user that may only read. Auth is enabled only during the seeding.
 async fn seed_as_reader(primary: &Cluster, standby: &mut Cluster) -> Result<()> {
     let mut client = primary.client().await?;
     for name in ["root", "etcd-syncer"] {

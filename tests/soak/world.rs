@@ -1,4 +1,5 @@
-//! A primary under load and its standby, while something is done to what is between them.
+//! A primary under steady load and its standby, for soak tests that disrupt etcd-syncer in rounds
+//! and measure the replication lag of each round.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,9 +14,9 @@ use crate::harness::{Cluster, META_PREFIX, eventually, read_keys, wait_same_keys
 
 const PUTS_PER_SECOND: u32 = 1_000;
 const WRITERS: u32 = 20;
-/// How long the standby may take for what it lacks.
+/// How long the standby may take to catch up.
 const SOON: Duration = Duration::from_secs(60);
-/// Told to writers instead of a round.
+/// The round number that stops the writers.
 const OVER: usize = usize::MAX;
 
 pub(crate) struct World {
@@ -25,14 +26,14 @@ pub(crate) struct World {
     writers: JoinSet<Result<u32>>,
 }
 
-/// What came on both sides since it began.
+/// The events seen on both clusters since the round started.
 pub(crate) struct Round {
     prefix: String,
     there: Seen,
     here: Seen,
 }
 
-/// Puts new keys below the number of the round.
+/// Puts new keys, prefixed with the current round's number.
 async fn write(client: Client, writer: u32, round: Arc<AtomicUsize>) -> Result<u32> {
     let mut kv = client.kv_client();
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / (PUTS_PER_SECOND / WRITERS));
@@ -49,7 +50,7 @@ async fn write(client: Client, writer: u32, round: Arc<AtomicUsize>) -> Result<u
 }
 
 impl World {
-    /// Begins to write to the primary.
+    /// Starts writing to the primary.
     pub(crate) async fn new(primary: Cluster, standby: Cluster) -> Result<Self> {
         let round = Arc::<AtomicUsize>::default();
         let mut writers = JoinSet::new();
@@ -64,7 +65,7 @@ impl World {
         })
     }
 
-    /// Each round has keys of its own.
+    /// Starts a round, which has its own key prefix.
     pub(crate) async fn begin(&self, round: usize) -> Result<Round> {
         let prefix = format!("{round:03}/");
         let there = observe(self.primary.client().await?, &prefix).await?;
@@ -77,8 +78,8 @@ impl World {
         })
     }
 
-    /// Waits until the standby has all that was written so far, and returns the longest time that a
-    /// change took to reach it, in milliseconds.
+    /// Waits until the standby has every write so far, and returns the round's maximum lag in
+    /// milliseconds.
     pub(crate) async fn settle(&self, round: &Round) -> Result<u128> {
         let last = format!("{}last", round.prefix);
         let mut client = self.primary.client().await?;
@@ -94,7 +95,8 @@ impl World {
         delays.last().copied().context("nothing was written")
     }
 
-    /// Stops writing: both sides are equal, and each key was written once.
+    /// Stops writing, and checks that the clusters are equal and that each key was written exactly
+    /// once.
     pub(crate) async fn end(mut self) -> Result<()> {
         self.round.store(OVER, Ordering::Relaxed);
         let mut puts = 0;

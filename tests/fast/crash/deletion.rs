@@ -1,6 +1,6 @@
-//! An entry that deletes more keys than a transaction can name. Whatever call is lost, is the last
-//! one of its process or arrives late, the standby shows all of them or none, and whoever takes it
-//! then finds the one or the other.
+//! Crash tests for an entry that deletes more keys than fit into one transaction. Whichever call is
+//! lost, crashes or arrives late, the standby must contain either all of those keys or none, also
+//! after another instance has claimed it.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +19,10 @@ use crate::fast::fake_standby::{FakeStandby, Kept};
 use crate::fast::requests::{grant, log, put, put_all, revoke};
 
 const REQUEST_BYTES_MAX: usize = 1_500;
-/// The entry that ends the lease.
+/// The index of the entry that revokes the lease.
 const END: u64 = 5;
-/// Entries after it, in which an aligned standby comes back to the primary's revisions.
+/// The number of entries after the revoke, during which an aligned standby returns to the primary's
+/// revisions.
 const LATER: u64 = 32;
 
 fn primary() -> Primary {
@@ -45,7 +46,7 @@ fn setup(revisions: Revisions) -> Setup {
             chunk_bytes: 180,
             ..Sizes::default()
         },
-        // Only of several that wait can an aligned standby merge some.
+        // An aligned standby can merge revisions only if several entries are waiting.
         at_a_time: 4,
         revisions,
     }
@@ -57,7 +58,8 @@ async fn live(way: &Way, primary: &Primary, revisions: Revisions) {
     process.stream(entries).await;
 }
 
-/// Before the entry the request is large enough for what the keys are put with.
+/// A standby just before the revoke. The request size is limited only afterwards, because the
+/// initial puts would exceed it.
 async fn before(primary: &Primary, revisions: Revisions) -> FakeStandby {
     let standby = FakeStandby::new().remembering();
     let way = Way::new(standby.clone(), Counted::Writes, []);
@@ -75,7 +77,7 @@ fn content(keys: &BTreeMap<Bytes, Kept>) -> Content {
         .collect()
 }
 
-/// At each moment the standby has all of the keys or none.
+/// Checks that the standby had all of the keys or none at every revision.
 fn check_moments(standby: &FakeStandby, primary: &Primary, run: &str) {
     let state = standby.state();
     for moment in state.moments.iter().flatten() {
@@ -119,7 +121,7 @@ async fn run(primary: &Primary, revisions: Revisions, events: &[(usize, Event)])
     way
 }
 
-/// The numbers of the calls that the deletion takes.
+/// The number of calls up to the end of the deletion.
 fn calls_of_deletion(way: &Way) -> usize {
     let names = way.names();
     let revoked = names.iter().position(|name| *name == "revoke");
@@ -127,7 +129,7 @@ fn calls_of_deletion(way: &Way) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_call_is_lost_or_the_last_one() {
+async fn bulk_delete_is_atomic_with_a_fault_at_any_call() {
     let primary = primary();
     for revisions in [Revisions::Any, Revisions::Same] {
         let calls = calls_of_deletion(&run(&primary, revisions, &[]).await);
@@ -144,7 +146,7 @@ async fn any_call_is_lost_or_the_last_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_processes_end_in_the_middle() {
+async fn bulk_delete_survives_two_crashes() {
     let primary = primary();
     let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
     for first in 0..calls {
@@ -155,9 +157,9 @@ async fn two_processes_end_in_the_middle() {
     }
 }
 
-/// As a promotion does.
+/// A promotion claims the standby in the same way.
 #[tokio::test(start_paused = true)]
-async fn whoever_takes_the_standby_finds_all_or_none() {
+async fn claim_after_a_crash_finds_all_keys_or_none() {
     let primary = primary();
     let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
     let mut found = Vec::new();
@@ -189,9 +191,9 @@ async fn whoever_takes_the_standby_finds_all_or_none() {
     );
 }
 
-/// Somebody has the standby compared with a snapshot meanwhile: no key is left to a lease.
+/// An operator requests a resync during the deletion. No key may stay attached to a lease.
 #[tokio::test(start_paused = true)]
-async fn a_resync_in_the_middle_ends_the_lease() {
+async fn resync_during_a_bulk_delete_revokes_the_lease() {
     let primary = primary();
     let calls = calls_of_deletion(&run(&primary, Revisions::Any, &[]).await);
     for at in 0..calls {
@@ -212,7 +214,7 @@ async fn a_resync_in_the_middle_ends_the_lease() {
         assert!(state.leases.is_empty(), "{at}");
         let is_free = |kept: &Kept| kept.lease.0 == 0;
         assert!(state.keys.values().all(is_free), "{at}");
-        // Until the snapshot is there it can be promoted as it is.
+        // Until the snapshot arrives, the standby is consistent and can be promoted.
         let stored = &state.keys[&reserved::checkpoint_key(STREAM)].value;
         let stored = Checkpoint::decode(stored).unwrap();
         assert!(stored.is_whole() && stored.resync, "{at}: {stored:?}");

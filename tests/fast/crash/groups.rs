@@ -1,4 +1,5 @@
-//! Chains of revisions that share a record of the ledger, and are cut short at any link.
+//! Crash tests for groups: chains of transactions whose revisions share one ledger record. A chain
+//! may be interrupted after any link.
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ use super::{stream, until_through};
 use crate::fast::fake_standby::FakeStandby;
 use crate::fast::requests::{delete, grant, log, put, revoke};
 
-/// Keys of a lease whose end is too large for one transaction of [`stream::limited`].
+/// The number of keys on a lease whose revocation is too large for one transaction of
+/// [`stream::limited`].
 const LEASED: usize = 70;
 
 fn primary() -> Primary {
@@ -23,7 +25,7 @@ fn primary() -> Primary {
         3 => delete("k0", "k2"),
         key => put(&format!("k{key}"), &number.to_string(), 0),
     });
-    // Unleased keys in between keep the deletion from being one range.
+    // Interleaved keys without a lease prevent the deletion from being a single range.
     let leased = (0..2 * LEASED).map(|number| put(&format!("l{number:03}"), "", number as i64 % 2));
     let last = [revoke(1), put("k0", "last", 0)];
     let requests = mixed.chain([grant(1)]).chain(leased).chain(last);
@@ -41,7 +43,8 @@ async fn replicate(way: &Way, primary: &Primary, up_to: u64) {
     process.stream(entries).await;
 }
 
-/// The ledger has the primary's keys and leases at the checkpoint's index.
+/// Checks that the ledger has the primary's keys and leases at the checkpoint's index, and returns
+/// that index.
 async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
     let mut standby = standby.clone();
     let found = known(&mut standby, STREAM, Wanted::Everything).await;
@@ -66,12 +69,12 @@ async fn a_chain_costs_two_records_and_ends_with_a_journal() {
     assert_eq!(checkpoint(&way.keys).ledger.grouped, 0);
     let (ledger, state) = (reserved::ledger(STREAM), way.keys.state());
     let records = state.keys.keys().filter(|key| ledger.contains(key)).count();
-    // The fake takes chains of 8.
+    // The fake standby accepts chains of 8 transactions.
     assert!(records <= 2 * 120 / 8 + 2, "{records}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_ends_in_a_group_leaves_the_state_of_its_checkpoint() {
+async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
     let (primary, mut in_groups) = (primary(), 0);
     let end = primary.log.len() as u64;
     for call in (2..24).chain(145..160) {
@@ -93,7 +96,7 @@ async fn a_process_that_ends_in_a_group_leaves_the_state_of_its_checkpoint() {
     assert!(in_groups > 15, "{in_groups}");
 }
 
-/// With `ETCD_SYNCER_TEST_STORE=FOLDER` it writes such a file there.
+/// With `ETCD_SYNCER_TEST_STORE` set to a directory, also writes a new fixture there.
 #[tokio::test(start_paused = true)]
 async fn a_stored_group_is_resumed() {
     let primary = primary();

@@ -1,5 +1,5 @@
-//! The history of an aligned standby is the primary's wherever the checkpoint does not say
-//! otherwise, and a promotion leaves no other history to be read.
+//! Tests that an aligned standby has the primary's history outside the merged range that its
+//! checkpoint records, and that a promotion compacts away any history that differs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::fast::requests::{
     add_role, compact, delete, grant, if_greater, log, put, put_all, revoke,
 };
 
-/// Revisions that no client sees. They make up for the standby's first checkpoints.
+/// Initial revisions that no client sees. They offset the revisions used by the standby's first
+/// checkpoints.
 const UNSEEN: u64 = 3;
 
 fn setup() -> Setup {
@@ -33,7 +34,7 @@ fn setup() -> Setup {
     }
 }
 
-/// A primary with a database of its last entry, and the index of that.
+/// A primary with a snapshot at its last entry, and the index of that entry.
 fn primary(work: impl IntoIterator<Item = InternalRaftRequest>) -> (Primary, u64) {
     let unseen = (0..UNSEEN).map(|_| put(reserved::PREFIX, "", 0));
     let log = log(unseen.chain(work));
@@ -46,7 +47,7 @@ fn puts(count: usize, keys: usize) -> impl Iterator<Item = InternalRaftRequest> 
 }
 
 fn random_work(random: &mut fastrand::Rng, count: usize) -> Vec<InternalRaftRequest> {
-    // More than a batch holds beside another entry.
+    // Enough keys that a put of all of them does not fit into a batch with another entry.
     let names: Vec<_> = (0..51).map(|number| number.to_string()).collect();
     let request = |number: usize| {
         let (key, value) = (random.char('a'..='e').to_string(), number.to_string());
@@ -72,7 +73,7 @@ fn stored(way: &Way) -> Checkpoint {
     Checkpoint::decode(&way.keys.state().keys[&key].value).unwrap()
 }
 
-/// Each revision from `first` on has the primary's keys and values, and the primary's events.
+/// Checks that each revision from `first` on has the primary's keys, values and events.
 fn assert_exact_from(way: &Way, primary: &Primary, first: i64, run: &str) {
     let standby = way.keys.state();
     let moments = standby.moments.as_ref().unwrap();
@@ -101,7 +102,7 @@ fn assert_exact_from(way: &Way, primary: &Primary, first: i64, run: &str) {
     }
 }
 
-/// Brings the standby to the primary's end, by the log or by its database.
+/// Brings the standby up to the primary's last entry, from the log or from a snapshot.
 async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_snapshot: bool) {
     let up_to = if by_snapshot { UNSEEN } else { *last };
     if process.checkpoint().index.0 < up_to {
@@ -122,10 +123,10 @@ async fn switch(way: &Way, primary: &Primary) -> Advice {
     promote_after(way, frozen).await.unwrap().clients
 }
 
-/// Seeds draw the work, the standby's limits, and the calls at which processes end or answers are
-/// lost.
+/// Each seed determines the workload, the standby's limits, and the calls at which an instance
+/// crashes or a response is lost.
 #[tokio::test(start_paused = true)]
-async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
+async fn readable_history_matches_the_primary_after_random_faults() {
     let mut advices = Vec::new();
     for seed in 0..300 {
         let run = format!("seed {seed}");
@@ -162,7 +163,7 @@ async fn no_schedule_of_faults_leaves_a_history_that_misleads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_of_another_client_within_a_chain_is_noted() {
+async fn foreign_write_within_a_chain_is_recorded_as_merged() {
     let primary = primary(puts(40, 5));
     for call in 3..12 {
         let standby = FakeStandby::new().remembering();
@@ -183,7 +184,7 @@ async fn a_write_of_another_client_within_a_chain_is_noted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
-    // 200 chains of a second each.
+    // The backlog is 200 chains, which take a second each.
     let primary = primary(puts(1_600, 20));
     for by_snapshot in [false, true] {
         for (limit, is_hurried, advice) in [
@@ -205,7 +206,7 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
     }
 }
 
-/// Either a watch gets each in a revision of its own, or it is told "compacted".
+/// A watch either gets each rewritten key in a separate revision, or is cancelled as compacted.
 #[tokio::test(start_paused = true)]
 async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
     for (keys, is_told) in [(600, false), (1_200, true)] {
@@ -236,9 +237,9 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
     }
 }
 
-/// The snapshot knows nothing of that lease any more.
+/// The snapshot no longer contains that lease.
 #[tokio::test(start_paused = true)]
-async fn a_lock_of_a_half_replayed_history_ends_with_its_lease() {
+async fn lock_keeps_its_lease_when_history_is_half_replayed() {
     let work = [grant(1), put("lock", "", 1)]
         .into_iter()
         .chain(puts(30, 3));
@@ -261,7 +262,7 @@ async fn a_lock_of_a_half_replayed_history_ends_with_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_foreign_write_before_the_last_transaction_of_a_process_is_noted() {
+async fn foreign_write_before_the_last_transaction_is_recorded() {
     let (primary, last) = primary(puts(2, 1));
     let way = Way::new(FakeStandby::new().remembering(), Counted::Writes, []);
     let mut process = Process::begin(way.clone(), setup()).await;
@@ -277,7 +278,7 @@ async fn a_foreign_write_before_the_last_transaction_of_a_process_is_noted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_backlog_is_judged_by_its_own_pace() {
+async fn replay_rate_is_measured_for_each_backlog() {
     let (primary, last) = primary(puts(1_800, 20));
     let mut way = Way::new(FakeStandby::new(), Counted::Writes, []);
     way.delay = Duration::from_secs(1);
@@ -287,7 +288,7 @@ async fn each_backlog_is_judged_by_its_own_pace() {
         .stream_until(primary.entries(RaftIndex(0), 1_200), paid)
         .await;
     let merged = stored(&way).merged();
-    // It is short before its pace is known.
+    // The second backlog is already short before its replay rate has been measured.
     process
         .stream(primary.entries(RaftIndex(1_200), last))
         .await;

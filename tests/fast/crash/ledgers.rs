@@ -1,5 +1,5 @@
-//! Whole ledgers as standbys may come to hold them: records changed, cut, swapped, missing, of other
-//! places, or made to be harmful. What is loaded is the state that was written, or nothing is.
+//! Tests loading corrupt ledgers: records that are altered, truncated, swapped, missing, misplaced
+//! or malicious. Loading must either yield exactly the state that was written, or fail.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,19 +15,19 @@ use super::process::{self, STREAM};
 use super::stream::{self, Run};
 use crate::fast::fake_standby::{FakeStandby, Kept, Moment};
 
-/// Ledgers that were changed at random.
+/// The number of randomly corrupted ledgers.
 const RANDOM: usize = 500;
-/// Of those, one in so many is brought back to what the primary holds.
+/// One in this many damaged ledgers is also repaired from the primary.
 const MENDED: usize = 25;
-/// On a busy machine; each takes milliseconds.
+/// A time limit for loading on a busy machine. Normally it takes milliseconds.
 const LONGEST: Duration = Duration::from_secs(60);
 
 type Keys = BTreeMap<Bytes, Kept>;
 
-/// What becomes of a standby with these keys.
+/// The result of claiming a standby.
 enum Verdict {
     Loaded(Box<Replica<FakeStandby>>),
-    /// To be compared with the standby's own keys.
+    /// The ledger is unusable, so the next snapshot is compared with the standby's keys.
     Damaged,
     Refused(Fatal),
 }
@@ -58,8 +58,8 @@ fn checkpoint_of(keys: &Keys) -> Checkpoint {
     Checkpoint::decode(&keys[&reserved::checkpoint_key(STREAM)].value).unwrap()
 }
 
-/// Moments with ledgers worth changing: at rest, while a base is written, while a database is
-/// installed.
+/// Standby states whose ledgers are worth corrupting: while streaming, while a base is being
+/// written, and during a snapshot installation.
 async fn moments() -> Vec<Moment> {
     let run = stream::undisturbed().await;
     let moments = run.moments.into_iter().filter(|moment| {
@@ -77,7 +77,7 @@ async fn moments() -> Vec<Moment> {
     moments
 }
 
-/// The keys of the records that count.
+/// The keys of the ledger records that the checkpoint refers to.
 fn counted(keys: &Keys) -> Vec<Bytes> {
     let place = checkpoint_of(keys).ledger;
     let chunks =
@@ -92,7 +92,7 @@ fn pick<'a, T>(rng: &mut Rng, from: &'a [T]) -> &'a T {
     &from[rng.usize(0..from.len())]
 }
 
-/// Changes one value in one place or several.
+/// Corrupts a value in one or more places.
 fn scratch(rng: &mut Rng, value: &Bytes) -> Bytes {
     let mut value = value.to_vec();
     match rng.usize(0..6) {
@@ -121,7 +121,7 @@ fn scratch(rng: &mut Rng, value: &Bytes) -> Bytes {
     value.into()
 }
 
-/// Changes a standby's ledger; what was done to it.
+/// Corrupts a standby's ledger or checkpoint at random, and describes the change.
 fn change(rng: &mut Rng, keys: &mut Keys, others: &[Moment]) -> String {
     let mut there = counted(keys);
     there.retain(|key| keys.contains_key(key));
@@ -161,7 +161,7 @@ fn change(rng: &mut Rng, keys: &mut Keys, others: &[Moment]) -> String {
             format!("{shown} is there twice")
         }
         7 => {
-            // Of another generation of the same ledger.
+            // Use a record from another generation of the same ledger.
             let other = pick(rng, others);
             let theirs = counted(&other.keys);
             let theirs = pick(rng, &theirs).clone();
@@ -177,11 +177,11 @@ fn change(rng: &mut Rng, keys: &mut Keys, others: &[Moment]) -> String {
     }
 }
 
-/// Of which records count.
+/// A change to the checkpoint's list of ledger records.
 type Change = fn(&mut LedgerExtent);
 
 fn assert_exact(found: &mut Replica<FakeStandby>, expected: &mut Replica<FakeStandby>, what: &str) {
-    // Each process has a number of its own.
+    // Each instance has its own writer id.
     let checkpoint = Checkpoint {
         writer: expected.checkpoint().writer,
         ..found.checkpoint().clone()
@@ -197,7 +197,7 @@ fn assert_exact(found: &mut Replica<FakeStandby>, expected: &mut Replica<FakeSta
     assert_eq!(found.alarms(), expected.alarms(), "{what}");
 }
 
-/// Nobody takes a checkpoint that was changed for another one.
+/// Checks that a corrupt checkpoint is rejected rather than misread.
 fn assert_refused(error: &Fatal, what: &str) {
     assert_eq!(error.exit, Exit::ForeignCheckpoint, "{what}: {error}");
     assert!(
@@ -207,7 +207,7 @@ fn assert_refused(error: &Fatal, what: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_changed_ledger_is_loaded_as_it_was_or_not_at_all() {
+async fn corrupt_ledger_is_loaded_exactly_or_not_at_all() {
     let moments = moments().await;
     let mut rng = Rng::with_seed(3);
     let (mut exact, mut damaged, mut unreadable, mut mended) = (0, 0, 0, 0);
@@ -248,7 +248,7 @@ async fn a_changed_ledger_is_loaded_as_it_was_or_not_at_all() {
     assert!(exact > 5 && damaged > 250 && mended > 10 && unreadable > 50);
 }
 
-/// A record of any content whose checksum holds.
+/// Builds a record with arbitrary content and a valid checksum.
 fn sealed(key: &Bytes, packing: u8, length: usize, content: &[u8]) -> Bytes {
     let text = std::str::from_utf8(key).unwrap();
     let parts: Vec<&str> = text.split('/').collect();
@@ -272,7 +272,7 @@ fn packed(key: &Bytes, body: &[u8]) -> Bytes {
     sealed(key, 1, body.len(), &lz4_flex::block::compress(body))
 }
 
-/// A field of a message.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut field = vec![number << 3 | 2];
     prost::encoding::encode_varint(content.len() as u64, &mut field);
@@ -280,7 +280,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
     field
 }
 
-/// The most memory that this process had since the last call, in MiB.
+/// This process's peak memory since the previous call, in MiB.
 fn memory_since() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
@@ -295,7 +295,7 @@ fn memory_since() -> u64 {
     kib >> 10
 }
 
-/// Bodies that are small as long as they are packed.
+/// Record bodies that are small when compressed, but huge when decompressed or decoded.
 fn bombs() -> Vec<(&'static str, Vec<u8>)> {
     const BYTES: usize = 9 << 20;
     let elements = |number: u8| [number << 3 | 2, 0].repeat(BYTES / 2);
@@ -310,7 +310,7 @@ fn bombs() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_made_to_be_harmful_does_no_harm() {
+async fn malicious_records_are_rejected_within_bounded_memory() {
     let moments = moments().await;
     let whole = &moments[0].keys;
     let some = counted(whole);
@@ -339,7 +339,7 @@ async fn what_is_made_to_be_harmful_does_no_harm() {
             "{what}: {memory} MiB, {before} before"
         );
     }
-    // Any bytes at all, once the checksum holds.
+    // Random content with a valid checksum must not cause a panic.
     let mut rng = Rng::with_seed(5);
     for _ in 0..RANDOM {
         let key = if rng.bool() { chunk } else { journal };
@@ -353,7 +353,7 @@ async fn what_is_made_to_be_harmful_does_no_harm() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn counts_beyond_all_bounds_are_refused() {
+async fn out_of_range_record_counts_are_rejected() {
     let moments = moments().await;
     let whole = &moments[0].keys;
     let place = checkpoint_of(whole).ledger;
@@ -380,13 +380,13 @@ async fn counts_beyond_all_bounds_are_refused() {
         match verdict(&keys).await {
             Verdict::Refused(error) => assert_refused(&error, what),
             Verdict::Damaged => mend(standby(&keys, 1_000), what).await,
-            // Without a base the journals are all that there is.
+            // A ledger without a base is valid, and consists only of its journals.
             Verdict::Loaded(_) => assert_eq!(what, "no chunks"),
         }
     }
 }
 
-/// Lets a process go on from a ledger that is damaged.
+/// Resumes replication from a damaged ledger, and checks that the standby ends up correct.
 async fn mend(standby: FakeStandby, what: &str) {
     let run: Run = stream::going_on(standby, what).await;
     let began = Checkpoint::decode(&run.moments[0].checkpoint).unwrap();

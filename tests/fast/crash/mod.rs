@@ -1,5 +1,6 @@
-//! Processes that end, and answers that are lost, at every call to the standby: whoever comes next
-//! brings it to where it would be.
+//! Crash tests against a fake standby: an instance crashes, or a response is lost, at every call,
+//! and the next instance must reach the same final state. The `pub(crate)` modules simulate the
+//! primary, an instance and its connection; each other module tests one operation or stored format.
 
 mod deletion;
 mod groups;
@@ -17,12 +18,13 @@ use std::time::Duration;
 
 use way::Way;
 
-/// Nothing takes so long, in the time of the tests.
+/// A timeout, in paused test time, that only a hang can reach.
 const STUCK: Duration = Duration::from_secs(24 * 3600);
-/// More processes than any run needs.
+/// More instances than any run needs.
 const PROCESSES_MAX: u64 = 20;
 
-/// Lets processes live one after the other until one is through; how many there were.
+/// Runs `live` as one instance after another until one finishes without crashing. Returns the
+/// number of instances.
 async fn until_through(way: &Way, run: &str, live: impl AsyncFn(&Way, u64)) -> u64 {
     for number in 1..PROCESSES_MAX {
         let one = way.of_another();
@@ -37,7 +39,7 @@ async fn until_through(way: &Way, run: &str, live: impl AsyncFn(&Way, u64)) -> u
         if is_through.unwrap_or_else(|_| panic!("{run}: process {number} is stuck")) {
             return number;
         }
-        // What is left of it ends, and the next one is there soon.
+        // Block the crashed instance's remaining tasks, and start the next instance a second later.
         dead.cancel();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

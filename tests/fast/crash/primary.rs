@@ -1,4 +1,5 @@
-//! A primary: its log, what it holds after each entry, and its databases.
+//! A simulated primary for the crash tests: a raft log, the state after each entry, and snapshot
+//! files at chosen indexes.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::fast::snapshot::history::{History, bucket_key};
 /// Keys with their values.
 pub(crate) type Content = BTreeMap<Bytes, Bytes>;
 
-/// The primary after one entry.
+/// The primary's state after one entry.
 #[derive(Clone)]
 pub(crate) struct After {
     pub(crate) state: PrimaryState,
@@ -30,15 +31,15 @@ pub(crate) struct After {
     pub(crate) learners: Vec<MemberId>,
 }
 
-/// A primary. Its log begins at index 1.
+/// A primary whose log starts at index 1.
 pub(crate) struct Primary {
     pub(crate) log: Vec<CommittedEntry>,
-    /// By index; the first one is before all entries.
+    /// Indexed by raft index. Element 0 is the state before the first entry.
     pub(crate) after: Vec<After>,
     folder: tempfile::TempDir,
 }
 
-/// etcd's record of a user.
+/// etcd's stored form of a user.
 #[derive(Clone, PartialEq, Message)]
 struct StoredUser {
     #[prost(bytes = "vec", tag = "1")]
@@ -72,7 +73,7 @@ struct StoredLease {
 }
 
 impl Primary {
-    /// Applies the log; of those indices there are databases.
+    /// Applies the log, and writes a snapshot file at each index in `databases`.
     pub(crate) fn new(log: Vec<CommittedEntry>, databases: &[u64]) -> Self {
         let state = PrimaryState::new(settings(DigestKey::new(&[7; 32]), 1), Position::START);
         let first = After {
@@ -110,14 +111,14 @@ impl Primary {
         self.after.last().unwrap()
     }
 
-    /// The entries behind one index up to another.
+    /// The entries after index `behind`, up to and including `up_to`.
     pub(crate) fn entries(&self, behind: RaftIndex, up_to: u64) -> Vec<CommittedEntry> {
         let some = self.log.iter();
         let some = some.filter(|one| one.entry.index > behind && one.entry.index.0 <= up_to);
         some.cloned().collect()
     }
 
-    /// The database at an index.
+    /// The snapshot at `index`, which must have been passed to `new`.
     pub(crate) fn database(&self, index: u64) -> Target {
         let index = RaftIndex(index);
         let after = self.at(index);
@@ -248,7 +249,7 @@ fn keys_in(content: &Content, range: &KeyRange) -> Vec<Bytes> {
     keys.cloned().collect()
 }
 
-/// Says that an entry changed the members.
+/// Marks an entry as a membership change with this result.
 pub(crate) fn with_members(
     mut committed: CommittedEntry,
     voters: &[u64],

@@ -1,5 +1,5 @@
-//! A process as the program runs one, from its first contact to its end, but for the primary, whose
-//! entries and snapshots are handed to it.
+//! A simulated instance for the crash tests. It runs the real `Replica` from first contact on, but
+//! the test supplies the entries and snapshots instead of a primary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +29,17 @@ pub(crate) const STREAM: &str = "s";
 pub(crate) const PRIMARY: ClusterId = ClusterId(1);
 pub(crate) const MEMBER: MemberId = MemberId(9);
 
-/// How a process is set up.
+/// The settings of an instance.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
     pub(crate) sizes: Sizes,
-    /// How many entries come at a time, the next when the last ones are durable.
+    /// How many entries arrive at once. The next ones arrive when these are durable.
     pub(crate) at_a_time: usize,
     pub(crate) revisions: Revisions,
 }
 
-/// A process between two pieces of work.
+/// An instance that has claimed the standby, and waits for the test to supply entries or a
+/// snapshot.
 pub(crate) struct Process<S = Way> {
     setup: Setup,
     pub(crate) replica: Replica<S>,
@@ -58,12 +59,12 @@ pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings
     }
 }
 
-/// The replica of a process that begins with what a standby has.
+/// Claims the standby as a starting instance does, and returns the `Replica`.
 pub(crate) async fn take<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
     take_with(standby, options(Revisions::Any), Shown::default()).await
 }
 
-/// The same as a promotion does it: an aligned standby stays aligned.
+/// Like `take`, but keeps an aligned standby aligned, as a promotion does.
 pub(crate) async fn take_as_it_is<S: Standby + Leases>(standby: S) -> Result<Replica<S>, Fatal> {
     take_with(standby, options(Revisions::Same), Shown::default()).await
 }
@@ -102,7 +103,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         Self::begin_with(standby, setup, options(setup.revisions)).await
     }
 
-    /// One that compares the standby's keys with the ledger when somebody asks for that.
+    /// Starts an instance that compares the standby's keys with the ledger on request.
     pub(crate) async fn begin_checking(standby: S, setup: Setup) -> Self {
         let options = ReplicaOptions {
             check_every: Some(Duration::from_secs(3600)),
@@ -111,7 +112,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         Self::begin_with(standby, setup, options).await
     }
 
-    /// One that merges a backlog which would take longer than this.
+    /// Starts an instance that merges a backlog whose exact replay would take longer than `after`.
     pub(crate) async fn begin_merging(standby: S, setup: Setup, after: Duration) -> Self {
         Self::begin_with_limit(standby, setup, ReplayLimit::Fixed(after)).await
     }
@@ -141,7 +142,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         self.replica.checkpoint()
     }
 
-    /// Applies entries, until the standby has them all.
+    /// Applies the entries, and returns when the standby has all of them.
     pub(crate) async fn stream(&mut self, entries: Vec<CommittedEntry>) {
         let (entries_in, entries_out) = mpsc::unbounded_channel();
         let (durable, seen) = watch::channel(self.checkpoint().index);
@@ -151,7 +152,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         assert!(matches!(end, End::Closed), "{end}");
     }
 
-    /// Applies entries that are there at once, and after which none can come.
+    /// Applies entries that all arrive at once, followed by the end of the input.
     pub(crate) async fn stream_last(&mut self, entries: Vec<CommittedEntry>) {
         let (entries_in, entries_out) = mpsc::unbounded_channel();
         entries_in.send(entries).unwrap();
@@ -162,7 +163,8 @@ impl<S: Standby + Auth + Leases> Process<S> {
         assert!(matches!(end, End::Closed), "{end}");
     }
 
-    /// Applies entries that are there at once, while more could come, until `stopping` is done.
+    /// Applies entries that all arrive at once, with the input left open, until `stopping`
+    /// completes.
     pub(crate) async fn stream_until(
         &mut self,
         entries: Vec<CommittedEntry>,
@@ -197,7 +199,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
         Box::pin(self.replica.follow(input, stop)).await
     }
 
-    /// Installs a database.
+    /// Installs a snapshot.
     pub(crate) async fn install(&mut self, target: Target) {
         tokio::select! {
             biased;
@@ -207,7 +209,8 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 }
 
-/// Lets time go on while a thread reads a database: the runtime does not by itself.
+/// Advances the paused clock while a blocking thread reads a snapshot. Tokio does not auto-advance
+/// during blocking tasks.
 async fn tick() {
     loop {
         std::thread::sleep(Duration::from_micros(200));
@@ -215,7 +218,7 @@ async fn tick() {
     }
 }
 
-/// Sends entries, so many at a time, each time when the last ones are durable.
+/// Sends `at_a_time` entries at once, and waits until they are durable before sending more.
 async fn feed(
     entries: Vec<CommittedEntry>,
     at_a_time: usize,

@@ -1,5 +1,5 @@
-//! A promotion whose process ends at any call, or loses an answer there: whoever runs it again
-//! opens the same standby.
+//! Crash tests for promotion: after a crash or a lost response at any call, running the command
+//! again must produce the same promoted standby.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -25,13 +25,13 @@ use crate::fast::requests::{
     add_user, delete, enable_auth, grant, grant_role, log, put, put_all, revoke,
 };
 
-/// It is lost.
+/// A primary that is lost, as in a failover.
 const PRIMARY: OutgoingPrimary = OutgoingPrimary {
     seen: 100,
     can_go_on: false,
 };
 
-/// A standby that holds leases with and without keys, and users.
+/// A standby whose ledger has users, and leases with and without keys.
 async fn standby() -> Way {
     let way = Way::new(FakeStandby::new(), Counted::Writes, []);
     let setup = Setup {
@@ -55,7 +55,7 @@ async fn standby() -> Way {
         revoke(4),
         add_user("root", "hash of root"),
         grant_role("root", "root"),
-        // The primary was a standby before, of another syncer.
+        // The primary is itself a promoted standby of an earlier stream.
         add_user(&promoted_user(OURS), "hash of an old password"),
         grant_role(&promoted_user(OURS), "root"),
         enable_auth(),
@@ -87,7 +87,7 @@ pub(super) async fn promote_after(way: &Way, primary: OutgoingPrimary) -> Result
     .await
 }
 
-/// Begins a promotion, or goes on with one.
+/// Starts a promotion, or resumes an unfinished one.
 async fn fence(way: &Way) -> Result<Promoting<Way>, Fatal> {
     let mut standby = way.clone();
     if !way.users.state().model.lets_us_in() {
@@ -115,7 +115,7 @@ pub(super) fn begun(way: &Way) -> Option<Promotion> {
     StreamRecord::decode(record).unwrap().promotion()
 }
 
-/// Keys with their leases, ours aside, and whether the standby is open.
+/// The client keys with their values and leases, and the promotion's current step.
 fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
     let step = begun(way).unwrap().step;
     let state = way.keys.state();
@@ -125,12 +125,12 @@ fn end(way: &Way) -> (BTreeMap<Bytes, (Bytes, LeaseId)>, PromotionStep) {
     (keys.collect(), step)
 }
 
-/// Which calls there were.
+/// Promotes with these faults, checks the result, and returns the names of the calls.
 async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     let name = format!("{events:?}");
     let way = standby_with_events(events).await;
     let live = async |way: &Way, _| {
-        // An answer that was lost ends the command with a message; a person runs it again.
+        // A lost response makes the command fail, and the operator runs it again.
         while let Err(error) = promote(way).await {
             assert_eq!(error.exit, Exit::StandbyRefuses, "{name}: {error}");
         }
@@ -156,7 +156,7 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_goes_on_opens_the_same_standby() {
+async fn promotion_resumes_after_a_fault_at_any_call() {
     let calls = run(&[]).await.len();
     assert!(calls > 8, "{calls}");
     for call in 0..calls {
@@ -166,7 +166,7 @@ async fn whoever_goes_on_opens_the_same_standby() {
     }
 }
 
-/// It cannot be removed, so whoever logs in as root stays root.
+/// etcd does not allow deleting root, so an instance that logs in as root keeps that user.
 #[tokio::test(start_paused = true)]
 async fn root_is_not_replaced() {
     let mut promoting = fence(&standby().await).await.unwrap();
@@ -174,7 +174,7 @@ async fn root_is_not_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_that_promote_one_goes_on() {
+async fn one_of_two_concurrent_promotions_succeeds() {
     let way = standby().await;
     let other = way.of_another();
     let (one, two) = tokio::join!(promote(&way), promote(&other));
@@ -185,7 +185,7 @@ async fn of_two_that_promote_one_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_wrote_the_stream_writes_no_more() {
+async fn promotion_fences_the_running_instance() {
     let way = standby().await;
     let late = process::take(way.clone()).await.unwrap();
     promote(&way).await.unwrap();
@@ -195,9 +195,9 @@ async fn what_wrote_the_stream_writes_no_more() {
     assert!(again.message.contains("promoted"), "{again}");
 }
 
-/// A promotion that ended at any call is taken back, and the stream goes on.
+/// After a crash at any call, the promotion can be aborted and the stream resumed.
 #[tokio::test(start_paused = true)]
-async fn a_promotion_can_be_taken_back_until_clients_come() {
+async fn promotion_can_be_aborted_until_the_standby_accepts_clients() {
     for call in 0.. {
         let way = standby_with_events(&[(call, Event::Crash(true))]).await;
         let dead = way.dead();
@@ -223,7 +223,7 @@ async fn a_promotion_can_be_taken_back_until_clients_come() {
     }
 }
 
-/// The leases ran out while nobody went on with the promotion.
+/// The leases expired while the promotion was interrupted.
 #[tokio::test(start_paused = true)]
 async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
     let way = standby().await;
@@ -243,10 +243,10 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
     assert_eq!((lost.keys, lost.missing), (2, 2));
 }
 
-/// One was granted ahead and has ended on the primary since; the other is somebody's, with a key of
-/// the primary.
+/// One lease was granted in advance and has since expired on the primary. The other belongs to
+/// another client, which attached a replicated key to it.
 #[tokio::test(start_paused = true)]
-async fn only_leases_without_keys_are_ended() {
+async fn only_leases_without_keys_are_revoked() {
     let way = standby().await;
     let [ahead, theirs] = [8, 9].map(LeaseId);
     let granted = way.keys.clone().grant(&[(ahead, 60), (theirs, 60)]).await;
@@ -259,9 +259,10 @@ async fn only_leases_without_keys_are_ended() {
     assert!(standby.keys.contains_key(&b"d"[..]));
 }
 
-/// Clients of another stream chose the id of a lease that the primary has, too, and have keys with it.
+/// Clients of another stream use a lease id that the primary also has, and have keys attached to
+/// it.
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_others_use_is_shared() {
+async fn lease_in_use_by_other_clients_is_shared() {
     let way = standby().await;
     let shared = way.keys.clone().grant(&[(LeaseId(1), 7_777)]).await;
     assert_eq!(shared, [Ok(())]);

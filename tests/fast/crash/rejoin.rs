@@ -1,5 +1,5 @@
-//! An old primary on its way to be a standby, with a process that ends at any call: it never claims
-//! to hold what it does not, and whoever goes on brings it to the same end.
+//! Crash tests for turning an old primary into a standby, as in a failback. Its ledger must never
+//! list a key that it does not contain, and the next attempt must reach the same final state.
 
 use bytes::Bytes;
 use etcd_syncer::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
@@ -17,10 +17,10 @@ use super::way::{Counted, EVENTS, Event, Way};
 use crate::fast::fake_standby::{FakeStandby, Kept};
 
 const KEYS: i64 = 40;
-/// This one ran out with its lease right before.
+/// A key that expired with its lease just before the rejoin.
 const GONE: &str = "gone";
 
-/// Keys with a lease and without, and what is left of an earlier time as a standby.
+/// An old primary with leased and unleased keys, and leftover metadata from when it was a standby.
 fn old_primary(events: &[(usize, Event)], promotion: bool) -> Way {
     let standby = FakeStandby::new();
     let mut state = standby.state();
@@ -43,7 +43,7 @@ fn old_primary(events: &[(usize, Event)], promotion: bool) -> Way {
     Way::new(standby, Counted::Writes, events.iter().copied())
 }
 
-/// What it holds, as its database tells it.
+/// The old primary's keys as read from its snapshot, which still contains the expired key.
 fn held(way: &Way) -> PrimaryState {
     let settings = process::settings(DigestKey::new(&[7; 32]), 1);
     let mut held = PrimaryState::new(settings, Position::START);
@@ -96,7 +96,7 @@ async fn rejoin(way: &Way) -> Result<(), Fatal> {
     Ok(rejoining.finish(&state).await?)
 }
 
-/// How many calls there were.
+/// Rejoins with these faults, checks the result, and returns the number of calls.
 async fn run(events: &[(usize, Event)], promotion: bool) -> usize {
     let name = format!("{events:?}");
     let way = old_primary(events, promotion);
@@ -120,7 +120,7 @@ async fn run(events: &[(usize, Event)], promotion: bool) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_goes_on_makes_the_same_standby() {
+async fn rejoin_resumes_after_a_fault_at_any_call() {
     for promotion in [false, true] {
         let calls = run(&[], promotion).await;
         assert!(calls > 4, "{calls}");

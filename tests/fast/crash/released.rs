@@ -1,6 +1,7 @@
-//! What released versions stored: the present one opens it whole and goes on.
+//! Tests compatibility with what earlier releases of etcd-syncer stored: this release must load
+//! each fixture completely and resume from it.
 //!
-//! Up to 61993ad keys had leases, which nobody renews any more.
+//! Up to release 61993ad, keys in the standby had leases, which are no longer renewed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -41,7 +42,7 @@ fn folder(release: &str) -> PathBuf {
     folder.join(release)
 }
 
-/// A standby as a file of a release has it. The README beside it says what is in each line.
+/// Loads a fake standby from a release's fixture. The fixture's README describes the format.
 pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
     let text = std::fs::read_to_string(folder(release).join(format!("{phase}.txt"))).unwrap();
     let standby = stream::limited(FakeStandby::new().remembering());
@@ -68,7 +69,7 @@ pub(super) fn stored(release: &str, phase: &str) -> FakeStandby {
     standby
 }
 
-/// The file for [`stored`].
+/// Serializes a standby in the format that [`stored`] reads.
 pub(super) fn text_of(standby: &FakeStandby) -> String {
     let hex =
         |bytes: &Bytes| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
@@ -97,7 +98,7 @@ pub(super) fn checkpoint(standby: &FakeStandby) -> Checkpoint {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_key_leaves_its_lease_and_the_stream_goes_on() {
+async fn keys_are_detached_from_old_leases_and_the_stream_resumes() {
     for phase in [
         "following",
         "installing-by-ledger",
@@ -120,7 +121,7 @@ async fn every_key_leaves_its_lease_and_the_stream_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stream_revokes_old_leases_but_not_those_of_a_switch_over() {
+async fn old_leases_are_revoked_but_not_those_of_a_switchover() {
     let standby = stored(WITH_LEASES, "following");
     let granted = stored(LEASELESS, "promotion-granted").state().leases[&LeaseId(1)];
     standby.state().leases.insert(LeaseId(1), granted);
@@ -138,9 +139,9 @@ async fn the_stream_revokes_old_leases_but_not_those_of_a_switch_over() {
     assert_eq!(standby.state().leases, [(LeaseId(1), granted)].into());
 }
 
-/// A process may end at any point of it; and keys may have gone with a lease that ran out before.
+/// The upgrade may be interrupted at any point, so a lease may expire and delete its keys first.
 #[tokio::test(start_paused = true)]
-async fn keys_that_ran_out_come_back_with_a_snapshot() {
+async fn expired_keys_are_restored_by_a_snapshot() {
     let standby = stored(WITH_LEASES, "following");
     let lost = leased(&standby).remove(0);
     standby.state().keys.remove(&lost);
@@ -151,9 +152,9 @@ async fn keys_that_ran_out_come_back_with_a_snapshot() {
     stream::check_end(&run).await;
 }
 
-/// That release knows no lock, and may still write when the present one begins.
+/// That release does not use the lock, and may still be writing when this release starts.
 #[tokio::test(start_paused = true)]
-async fn a_running_process_of_an_older_release_ends() {
+async fn running_instance_of_an_older_release_exits() {
     let standby = stored(WITH_LEASES, "following");
     let old = process::take(standby.clone()).await.unwrap();
     let us = Holder {
@@ -173,7 +174,7 @@ async fn a_running_process_of_an_older_release_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_without_leases_goes_on_from_every_phase() {
+async fn stream_without_leases_resumes_from_every_phase() {
     for (phase, is_whole, is_by_content) in [
         ("first-contact", true, false),
         ("following", true, false),
@@ -255,7 +256,8 @@ async fn a_promotion_is_finished_from_every_step() {
     }
 }
 
-/// With `ETCD_SYNCER_TEST_STORE=FOLDER` it writes the files of the present format there.
+/// With `ETCD_SYNCER_TEST_STORE` set to a directory, also writes fixtures in the current format
+/// there.
 #[tokio::test(start_paused = true)]
 async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
     let way = Way::new(FakeStandby::new(), Counted::Writes, []);
@@ -295,7 +297,7 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_streams_of_a_watch_and_of_zookeeper_open_whole() {
+async fn stored_watch_and_zookeeper_streams_load_completely() {
     let mut standby = stored(ONE_RECORD, "sources");
     for (stream, source, keys, leases) in [
         ("watch", "Watch", ["/a", "/b"], 1),
@@ -315,7 +317,7 @@ async fn the_streams_of_a_watch_and_of_zookeeper_open_whole() {
     }
 }
 
-/// What a release captured brings an empty standby to the keys that the primary had at the end.
+/// Replaying a release's captured log into an empty standby yields the primary's final keys.
 #[tokio::test(start_paused = true)]
 async fn a_captured_log_is_replayed() {
     for (release, log) in [(WITH_LEASES, "captured.log"), (LEASELESS, "captured")] {

@@ -1,7 +1,7 @@
-//! The whole life of a stream: first contact, entries over several bases and journals of the ledger,
-//! a database by what differs from the ledger, a compaction, a database by what differs from the
-//! standby's own keys, and entries again. Whatever write is lost or the last one of its process, the
-//! standby ends up the same, and shows nothing on the way that the primary did not show.
+//! Crash tests over a stream's whole life cycle: first contact, entries across several ledger bases
+//! and journals, a snapshot compared with the ledger, a compaction, a snapshot compared with the
+//! standby's keys, and more entries. Whichever write is lost or crashes, the final state must be
+//! the same, and the standby must never expose a state that the primary did not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +24,9 @@ use crate::fast::requests::{
     log as log_of, put, put_all, put_and_delete, revoke, set_password,
 };
 
-/// So small that some batches must be split.
+/// Small enough that some batches must be split.
 const REQUEST_BYTES_MAX: usize = 1_500;
-/// Enough, if lists are nested.
+/// Sufficient only with nested transactions.
 const TXN_OPS_MAX: usize = 16;
 const SIZES: Sizes = Sizes {
     journal_bytes_min: 1 << 20,
@@ -34,23 +34,23 @@ const SIZES: Sizes = Sizes {
     chunk_bytes: 700,
     journals_deleted: 4,
 };
-/// Pairs of events for each course.
+/// The number of random fault pairs for each `Course`.
 const PAIRS: usize = 40;
 
-/// The primary's log is cut behind these: what follows comes as a database.
+/// The entries after this index are compacted, and arrive only as a snapshot.
 const FIRST_CUT: u64 = 20;
 const FIRST_DATABASE: u64 = 27;
-/// Here somebody has the standby's own keys compared.
+/// At this index an operator requests a resync, which compares the standby's keys.
 const RESYNC: u64 = 36;
-/// What a leader sends that made another database since.
+/// The index of a newer snapshot, which the leader may send after an interrupted installation.
 const NEWER_DATABASE: u64 = 31;
 const SECOND_DATABASE: u64 = 42;
 
-/// How entries and databases come.
+/// How entries and snapshots are delivered in a run.
 #[derive(Clone, Copy, Debug)]
 struct Course {
     at_a_time: usize,
-    /// Which database comes once one is being installed.
+    /// The snapshot that is sent when the first installation has been interrupted.
     database: u64,
     revisions: Revisions,
 }
@@ -65,11 +65,11 @@ const fn at_a_time(at_a_time: usize) -> Course {
     }
 }
 
-/// What a process can get that has come so far.
+/// The next input for an instance, given its checkpoint.
 enum Offer {
     Entries(u64),
     Database(u64),
-    /// Nothing, as a person wants the stream to begin with a database.
+    /// An operator requests a resync, so the stream must wait for a snapshot.
     Resync,
     Nothing,
 }
@@ -89,7 +89,7 @@ fn offer(primary: &Primary, checkpoint: &Checkpoint, course: Course) -> Offer {
     }
 }
 
-/// Many keys with long names.
+/// Six keys with long names.
 fn many(from: usize) -> Vec<String> {
     let names = from..from + 6;
     names
@@ -185,7 +185,7 @@ fn primary() -> Primary {
     primary
 }
 
-/// One process, until nothing is left to do for it.
+/// Runs one instance until it has replicated everything.
 async fn live(way: &Way, primary: &Primary, course: Course) {
     let setup = Setup {
         sizes: SIZES,
@@ -210,7 +210,7 @@ async fn live(way: &Way, primary: &Primary, course: Course) {
     }
 }
 
-/// A run, and all that it did.
+/// The record of a finished run.
 pub(crate) struct Run {
     name: String,
     way: Way,
@@ -218,7 +218,7 @@ pub(crate) struct Run {
     processes: u64,
 }
 
-/// With little room.
+/// Applies small limits on request size and operations per transaction.
 pub(crate) fn limited(standby: FakeStandby) -> FakeStandby {
     standby
         .request_bytes(REQUEST_BYTES_MAX)
@@ -229,7 +229,7 @@ async fn run(primary: &Primary, events: &[(usize, Event)], course: Course) -> Ru
     let name = format!("{events:?}, {course:?}");
     let keys = limited(FakeStandby::new().remembering());
     let way = Way::new(keys, Counted::Writes, events.iter().copied());
-    // What processes draw by lot they draw alike in every run.
+    // Make the instances' random choices the same in every run.
     fastrand::seed(1);
     run_on(primary, way, name, course).await
 }
@@ -246,19 +246,19 @@ async fn run_on(primary: &Primary, way: Way, name: String, course: Course) -> Ru
     }
 }
 
-/// A run in which nothing happens.
+/// A run without faults.
 pub(crate) async fn undisturbed() -> Run {
     run(&primary(), &[], ONE_BY_ONE).await
 }
 
-/// A run that goes on with what a standby holds.
+/// A run that resumes from an existing standby.
 pub(crate) async fn going_on(standby: FakeStandby, name: &str) -> Run {
     let way = Way::new(standby, Counted::Writes, []);
     fastrand::seed(2);
     run_on(&primary(), way, name.to_owned(), ONE_BY_ONE).await
 }
 
-/// Holds the end of a run to what the primary holds.
+/// Checks the final state of a run against the primary.
 pub(crate) async fn check_end(run: &Run) {
     run.check_end(&primary()).await;
 }
@@ -274,7 +274,7 @@ fn of_primary(keys: &BTreeMap<Bytes, Kept>) -> Content {
         .collect()
 }
 
-/// Each state that each key ever had, its version included; none where it was deleted.
+/// Every state of each key in order, including its version. `None` is a deletion.
 fn histories(moments: &[Moment]) -> BTreeMap<Bytes, Vec<Option<Kept>>> {
     let ours = reserved::range();
     let mut histories: BTreeMap<Bytes, Vec<Option<Kept>>> = BTreeMap::new();
@@ -284,7 +284,7 @@ fn histories(moments: &[Moment]) -> BTreeMap<Bytes, Vec<Option<Kept>>> {
         for key in names.into_iter().filter(|key| !ours.contains(key)) {
             let (before, now) = (last.get(key), moment.keys.get(key));
             if before.map(|kept| kept.modified) != now.map(|kept| kept.modified) {
-                // Revisions of the standby depend on how often its processes began.
+                // Ignore the standby's revisions, which depend on the number of restarts.
                 let state = now.map(|kept| Kept {
                     created: 0,
                     modified: 0,
@@ -299,7 +299,7 @@ fn histories(moments: &[Moment]) -> BTreeMap<Bytes, Vec<Option<Kept>>> {
 }
 
 impl Run {
-    /// Holds all of it to what the primary did.
+    /// Checks the intermediate states and the final state against the primary.
     async fn check(&self, primary: &Primary) {
         self.check_moments(primary);
         self.check_end(primary).await;
@@ -322,7 +322,7 @@ impl Run {
         assert_eq!(of_primary(&state.keys), after.content, "{run}");
         let left = self.way.users.state().model.differences(after.state.auth());
         assert!(left.is_empty(), "{run}: {left:?}");
-        // Records of the ledger that do not count any more go with later batches.
+        // Obsolete ledger records may remain, because later batches delete them.
         let ours = reserved::range();
         let mut found = state.keys.keys().filter(|key| ours.contains(key));
         assert_eq!(
@@ -336,7 +336,7 @@ impl Run {
         assert!(found.all(is_ours), "{run}");
     }
 
-    /// At each checkpoint that says so, the standby shows what the primary did.
+    /// Checks that the standby equals the primary at every checkpoint in the streaming phase.
     fn check_moments(&self, primary: &Primary) {
         let run = &self.name;
         let mut last = 0;
@@ -378,7 +378,7 @@ impl Run {
         found
     }
 
-    /// No state is given up that the primary still shows.
+    /// Checks that the standby has not compacted any state that is still readable on the primary.
     fn check_compaction(&self, checkpoint: &Checkpoint) {
         let run = &self.name;
         let compacted = self.way.keys.state().compacted;
@@ -414,10 +414,10 @@ fn assert_same(loaded: &PrimaryState, primary: &Primary, run: &str) {
     );
 }
 
-/// Name, digest of the password, login and roles.
+/// A user's name, password digest, login method and roles.
 type KnownUser = (String, Option<[u8; 16]>, Login, Vec<String>);
 
-/// What a ledger knows of users.
+/// The part of the auth state that a ledger stores.
 fn known(auth: &AuthState, loaded: &PrimaryState) -> (bool, u64, Vec<KnownUser>, Vec<String>) {
     let users = auth.users().iter().map(|(name, user)| {
         let digest = user.password.to_digest("", loaded.digest_key());
@@ -431,7 +431,7 @@ fn known(auth: &AuthState, loaded: &PrimaryState) -> (bool, u64, Vec<KnownUser>,
     )
 }
 
-/// What must be in a run for the others to be worth anything.
+/// Checks that the run exercises every phase. Otherwise the fault tests would prove little.
 fn assert_covers(undisturbed: &Run) {
     let names = undisturbed.way.names();
     let count = |name: &str| names.iter().filter(|one| **one == name).count();
@@ -456,7 +456,7 @@ fn assert_covers(undisturbed: &Run) {
     assert!(count("users") > 6 && count("compact") > 1, "{shown:?}");
 }
 
-/// Runs with this event at each write in turn.
+/// Runs once for each write, with `event` injected at that write.
 async fn at_every_write(event: Event, course: Course) {
     let primary = primary();
     let undisturbed = run(&primary, &[], course).await;
@@ -469,7 +469,7 @@ async fn at_every_write(event: Event, course: Course) {
             break;
         }
         run.check(&primary).await;
-        // Which revisions an aligned standby merges depends on what happened.
+        // Which revisions an aligned standby merges depends on the faults.
         if course.database == FIRST_DATABASE && course.revisions == Revisions::Any {
             assert_eq!(histories(&run.moments), expected, "{}", run.name);
         }
@@ -479,7 +479,7 @@ async fn at_every_write(event: Event, course: Course) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_happens() {
+async fn run_without_faults_covers_every_phase() {
     let primary = primary();
     let undisturbed = undisturbed().await;
     undisturbed.check(&primary).await;
@@ -488,32 +488,32 @@ async fn nothing_happens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_ends_before_any_write() {
+async fn stream_survives_a_crash_before_any_write() {
     at_every_write(Event::Crash(false), ONE_BY_ONE).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_ends_behind_any_write() {
+async fn stream_survives_a_crash_after_any_write() {
     at_every_write(Event::Crash(true), ONE_BY_ONE).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_write_is_lost() {
+async fn stream_survives_any_lost_request() {
     at_every_write(Event::Lost(false), ONE_BY_ONE).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_answer_is_lost() {
+async fn stream_survives_any_lost_response() {
     at_every_write(Event::Lost(true), ONE_BY_ONE).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_with_much_before_it_ends_behind_any_write() {
+async fn stream_with_a_backlog_survives_a_crash_after_any_write() {
     at_every_write(Event::Crash(true), at_a_time(100)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newer_database_comes_after_the_end_of_a_process() {
+async fn newer_snapshot_is_installed_after_a_crash() {
     let database = NEWER_DATABASE;
     let course = Course {
         database,
@@ -523,7 +523,7 @@ async fn a_newer_database_comes_after_the_end_of_a_process() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_aligned_standby_gets_everything_too() {
+async fn aligned_stream_survives_a_fault_at_any_write() {
     let aligned = |course| Course {
         revisions: Revisions::Same,
         ..course
@@ -535,7 +535,7 @@ async fn an_aligned_standby_gets_everything_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_things_happen_in_one_run() {
+async fn stream_survives_random_pairs_of_faults() {
     let primary = primary();
     let mut rng = fastrand::Rng::with_seed(11);
     for course in [1, 3, 100].map(at_a_time) {

@@ -1,5 +1,5 @@
-//! A standby as processes reach it: each call has a number, and at some of them a process ends or an
-//! answer is lost.
+//! An instance's connection to the fake standby, for the crash tests. It numbers the calls, and
+//! injects a crash or a lost response at chosen numbers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,14 +18,15 @@ use tokio_util::sync::CancellationToken;
 use crate::fast::fake_auth::FakeAuth;
 use crate::fast::fake_standby::FakeStandby;
 
-/// What happens at a call.
+/// A fault injected at one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The process ends; whether the call is done first.
+    /// The instance crashes. The flag says whether the call is applied first.
     Crash(bool),
-    /// The answer is lost, and the process lives on; whether the call is done.
+    /// The instance gets no response, and continues. The flag says whether the call is applied.
     Lost(bool),
-    /// The process ends; a revoke is done so many counted calls later, any other call never.
+    /// The instance crashes. A revoke is applied this many counted calls later; any other call is
+    /// dropped.
     CrashLate(usize),
 }
 
@@ -36,35 +37,36 @@ pub(crate) const EVENTS: [Event; 4] = [
     Event::Lost(true),
 ];
 
-/// Which calls have numbers.
+/// Which calls are numbered, and can therefore have faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counted {
-    /// Those that change something. A call for many users counts as one for each.
+    /// Calls that change the standby. A batch of auth calls or lease grants counts once per
+    /// element.
     Writes,
-    /// All, but for what a first contact asks.
+    /// Writes, and reads of keys and ranges. Other queries are never counted.
     All,
 }
 
-/// The calls of all processes together.
+/// The call counter and pending faults, shared by all instances.
 #[derive(Debug)]
 struct Calls {
     counted: Counted,
     count: usize,
     events: BTreeMap<usize, Event>,
-    /// What each counted call was.
+    /// The name of each counted call.
     names: Vec<&'static str>,
-    /// Leases that end before the call of this number.
+    /// Delayed revokes, each with the number of the call before which it is applied.
     ending: Vec<(usize, LeaseId)>,
 }
 
-/// One process's way to the standby. Clones are ways of the same process.
+/// One instance's connection to the standby. Clones belong to the same instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Way {
     pub(crate) keys: FakeStandby,
     pub(crate) users: FakeAuth,
-    /// How long a transaction or a chain takes.
+    /// The latency of a transaction or a chain.
     pub(crate) delay: Duration,
-    /// 1 for a standby without ordered writes.
+    /// Set this to 1 for a standby without ordered writes.
     pub(crate) chain_len_max: usize,
     calls: Arc<Mutex<Calls>>,
     dead: CancellationToken,
@@ -97,7 +99,7 @@ impl Way {
         }
     }
 
-    /// The way of another process, to the same standby.
+    /// A connection to the same standby for another instance.
     pub(crate) fn of_another(&self) -> Self {
         Self {
             dead: CancellationToken::new(),
@@ -105,17 +107,17 @@ impl Way {
         }
     }
 
-    /// Cancelled when the process ends.
+    /// A token that is cancelled when the instance crashes.
     pub(crate) fn dead(&self) -> CancellationToken {
         self.dead.clone()
     }
 
-    /// What the calls were that were counted so far.
+    /// The names of the calls counted so far.
     pub(crate) fn names(&self) -> Vec<&'static str> {
         self.calls().names.clone()
     }
 
-    /// How many events are still to come.
+    /// The number of faults that have not been injected yet.
     pub(crate) fn events_left(&self) -> usize {
         self.calls().events.len()
     }
@@ -138,7 +140,7 @@ impl Way {
         calls.events.remove(&number)
     }
 
-    /// One call. What has ended hears nothing any more.
+    /// Makes one call, with its fault if it has one. A crashed instance's calls never return.
     async fn call<T>(
         &self,
         name: &'static str,
@@ -171,7 +173,7 @@ impl Way {
         }
     }
 
-    /// If a revoke that comes now is to arrive late, it will.
+    /// Schedules a delayed revoke if the next call has the fault `CrashLate`.
     fn note_late(&self, lease: LeaseId) {
         if self.dead.is_cancelled() {
             return;
@@ -213,7 +215,8 @@ impl Standby for Way {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }
-        // Each link of a chain is a call of its own, so a chain can end after any of them.
+        // Each link of a chain counts as a separate call, so that a chain can be interrupted after
+        // any link.
         for links in 0..transaction.links.len() {
             let mut begun = transaction.clone();
             begun.links.truncate(links);

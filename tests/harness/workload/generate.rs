@@ -1,14 +1,14 @@
-//! Which operations a client asks for.
+//! Generates the random operations of one `Workload` client.
 
 use fastrand::Rng;
 
 use super::Workload;
 use super::op::{Op, Put, Read, Span};
 
-/// Keys lie in this many groups, each with a prefix of its own below the workload's.
+/// The number of key groups. Each group has its own prefix below the workload's prefix.
 pub const GROUPS: usize = 10;
 
-/// An endless stream of operations; the same for the same workload and client.
+/// An endless sequence of operations, determined by the workload and the client's number.
 #[derive(Clone, Debug)]
 pub struct OpStream {
     pub(super) rng: Rng,
@@ -18,7 +18,7 @@ pub struct OpStream {
     value_bytes: usize,
     lease_ttl: i64,
     count: u64,
-    /// Granted and not revoked, unless the cluster saw it otherwise.
+    /// The leases that this client granted and has not revoked. Some may not exist in the cluster.
     leases: Vec<i64>,
 }
 
@@ -40,7 +40,7 @@ impl OpStream {
         }
     }
 
-    /// True in so many of a thousand cases.
+    /// Returns true with a probability of `of_thousand` in 1000.
     pub(super) fn chance(&mut self, of_thousand: u32) -> bool {
         self.rng.u32(0..1000) < of_thousand
     }
@@ -55,7 +55,7 @@ impl OpStream {
         let mut key = self.group(i % GROUPS);
         key.extend_from_slice(format!("{i:05}").as_bytes());
         if i.is_multiple_of(7) {
-            // Keys are bytes, not text.
+            // Include keys that are not valid UTF-8.
             key.extend_from_slice(&[0, 0xff]);
         }
         key
@@ -66,7 +66,7 @@ impl OpStream {
         self.key(i)
     }
 
-    /// Some keys that follow each other, all of one group.
+    /// A range of one to three consecutive keys within `group`.
     pub(super) fn run_of_keys(&mut self, group: usize) -> Span {
         let in_group = self.keys / GROUPS;
         let from = self.rng.usize(0..in_group);
@@ -75,7 +75,7 @@ impl OpStream {
         if to < in_group {
             Span::Range(start, self.key(to * GROUPS + group))
         } else {
-            // Past the last: `0` comes right after `/`.
+            // End the range after the group's last key: `0` follows `/` in ASCII.
             let mut end = self.group(group);
             end.pop();
             end.push(b'0');
@@ -93,7 +93,8 @@ impl OpStream {
         }
     }
 
-    /// Few short values, so that compares hold at times, and many that occur once.
+    /// Returns mostly unique values, and a few common short ones so that comparisons sometimes
+    /// succeed.
     pub(super) fn value(&mut self) -> Vec<u8> {
         match self.rng.u32(0..10) {
             0 => Vec::new(),
@@ -107,7 +108,7 @@ impl OpStream {
         }
     }
 
-    /// A lease that was granted, or 0.
+    /// One of this client's leases, or 0 if it has none.
     pub(super) fn lease(&mut self) -> i64 {
         self.rng.choice(&self.leases).copied().unwrap_or(0)
     }
@@ -128,7 +129,7 @@ impl OpStream {
         }
     }
 
-    /// A put of `key` with any of a put's options.
+    /// A put of `key` with random options, including invalid ones.
     pub(super) fn put(&mut self, key: Vec<u8>) -> Put {
         let mut put = self.plain_put(key);
         match self.rng.u32(0..1000) {
@@ -146,9 +147,10 @@ impl OpStream {
                 put.ignore_lease = true;
                 put.value.clear();
             }
-            // Refused when applied: there is no such lease.
+            // etcd rejects this when it applies the entry: the lease does not exist.
             350..375 => put.lease = self.new_lease(),
-            // Refused at once: a value that is to be ignored, a lease that is to be ignored.
+            // etcd rejects these before proposing them: `ignore_value` with a value, and
+            // `ignore_lease` with a lease.
             375..380 => {
                 put.ignore_value = true;
                 put.value = b"ignored".to_vec();
@@ -182,7 +184,7 @@ impl OpStream {
     }
 
     fn grant(&mut self) -> Op {
-        // At times again with an id that is taken, which is refused.
+        // Sometimes reuse an existing id, which etcd rejects.
         let taken = self.chance(100);
         let id = match self.lease() {
             id if taken && id != 0 => id,
@@ -196,7 +198,7 @@ impl OpStream {
     }
 
     fn revoke(&mut self) -> Op {
-        // At times one that was never granted, which is refused.
+        // Sometimes revoke a lease that was never granted, which etcd rejects.
         let unknown = self.chance(150);
         let id = if unknown || self.leases.is_empty() {
             self.new_lease()

@@ -1,4 +1,5 @@
-//! Random mixed work against a cluster, the same for the same seed.
+//! A seeded random workload of etcd requests, which tests run against the primary. `op` defines the
+//! operations, `generate` and `txn` generate them, and `worker` sends them.
 
 mod generate;
 mod op;
@@ -16,11 +17,11 @@ use super::cluster::Cluster;
 pub use generate::OpStream;
 pub use op::{Op, Put, Read, Span};
 
-/// Random mixed work: concurrent clients that put, delete, read, compare and swap, run nested
-/// transactions and use leases, over a limited number of keys.
+/// Concurrent clients that put, delete, read, compare-and-swap, run nested transactions and use
+/// leases, on a fixed set of keys.
 ///
-/// What each client asks for depends on the seed and the client's number alone; how the clients'
-/// requests mix, and thus what they do, is up to the cluster.
+/// Each client's operations depend only on the seed and the client's number. Their interleaving,
+/// and therefore their results, are not deterministic.
 #[derive(Clone, Debug)]
 pub struct Workload {
     seed: u64,
@@ -34,8 +35,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Eight clients that do 1000 operations altogether on 200 keys below `work/`, with values of
-    /// up to 256 bytes and leases of 600 seconds.
+    /// By default, eight clients run 1000 operations in total on 200 keys below `work/`, with
+    /// values of up to 256 bytes and a lease TTL of 600 seconds.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -49,49 +50,49 @@ impl Workload {
         }
     }
 
-    /// How many clients work at the same time.
+    /// The number of concurrent clients.
     #[must_use]
     pub fn clients(mut self, clients: usize) -> Self {
         self.clients = clients.max(1);
         self
     }
 
-    /// How many operations all clients do altogether.
+    /// The total number of operations across all clients.
     #[must_use]
     pub fn operations(mut self, operations: usize) -> Self {
         self.operations = operations;
         self
     }
 
-    /// How many keys there are to work on, at least 20.
+    /// The number of distinct keys, at least 20.
     #[must_use]
     pub fn keys(mut self, keys: usize) -> Self {
         self.keys = keys.max(20);
         self
     }
 
-    /// What all keys begin with.
+    /// The prefix of all keys.
     #[must_use]
     pub fn prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// How long values are at most, in bytes, apart from a short mark of client and operation.
+    /// The maximum value size, not counting a short tag with the client and operation numbers.
     #[must_use]
     pub fn value_bytes(mut self, bytes: usize) -> Self {
         self.value_bytes = bytes;
         self
     }
 
-    /// How long leases live, in seconds; nobody keeps them alive.
+    /// The TTL of leases, which are never renewed.
     #[must_use]
     pub fn lease_ttl(mut self, seconds: i64) -> Self {
         self.lease_ttl = seconds;
         self
     }
 
-    /// How long each client rests after each operation.
+    /// How long each client sleeps after each operation.
     #[must_use]
     pub fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;
@@ -103,20 +104,17 @@ impl Workload {
         OpStream::new(self, client)
     }
 
-    /// Does the work on `cluster`.
-    ///
-    /// # Errors
-    /// As [`Workload::run_on`].
+    /// Runs the workload on `cluster`. See [`Workload::run_on`].
     pub async fn run(&self, cluster: &Cluster) -> Result<Counters> {
         self.clone().run_on(cluster.client_endpoints()).await
     }
 
-    /// Does the work on the cluster at these endpoints; can be spawned to go on while members are
-    /// killed. An operation without an answer is tried again at the next endpoint, which may do it
-    /// twice, and is given up after 20 seconds.
+    /// Runs the workload on these endpoints. The future can be spawned and tolerates members being
+    /// killed: an operation without a response is retried at the next endpoint, so it may be
+    /// applied twice, and is abandoned after 20 seconds.
     ///
     /// # Errors
-    /// If a request fails for a reason that is neither a legitimate refusal nor an outage.
+    /// If a request fails for a reason other than an expected rejection or an outage.
     pub async fn run_on(self, endpoints: Vec<String>) -> Result<Counters> {
         let mut workers = JoinSet::new();
         for client in 0..self.clients {
@@ -134,30 +132,30 @@ impl Workload {
     }
 }
 
-/// What a workload did.
+/// The results of a workload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Operations that the cluster did.
+    /// Operations that succeeded.
     pub done: u64,
-    /// Operations that the cluster legitimately refused.
+    /// Operations that etcd rejected for an expected reason.
     pub refused: u64,
-    /// Attempts without an answer: done or not, who knows.
+    /// Attempts without a response, which may or may not have been applied.
     pub unknown: u64,
-    /// Operations that never got an answer.
+    /// Operations that never got a response.
     pub given_up: u64,
-    /// Compare-and-swaps that swapped.
+    /// Compare-and-swaps that succeeded.
     pub swapped: u64,
-    /// Compare-and-swaps that found something else, as those with a stale revision must.
+    /// Compare-and-swaps whose comparison failed, as it must with a stale revision.
     pub not_swapped: u64,
-    /// Transactions whose compares held.
+    /// Transactions whose comparisons succeeded.
     pub txn_then: u64,
-    /// Transactions whose compares did not hold.
+    /// Transactions whose comparisons failed.
     pub txn_else: u64,
-    /// Operations by kind, however they ended.
+    /// Operations by kind, whatever their result.
     pub kinds: BTreeMap<&'static str, u64>,
-    /// Refused operations by what the cluster said.
+    /// Rejected operations by error message.
     pub refusals: BTreeMap<String, u64>,
-    /// The highest revision that an answer named.
+    /// The highest revision in any response header.
     pub revision: i64,
 }
 
@@ -181,7 +179,7 @@ impl Counters {
         self.revision = self.revision.max(other.revision);
     }
 
-    /// Operations asked for, however they ended.
+    /// All operations, whatever their result.
     pub fn total(&self) -> u64 {
         self.done + self.refused + self.given_up
     }

@@ -1,19 +1,18 @@
-//! What a client can ask for, and how that is said to etcd.
+//! The operations of a `Workload`, and their conversion to etcd client requests.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
 
-/// Which keys.
+/// A key or a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Span {
     One(Vec<u8>),
-    /// From the first up to, but without, the second.
+    /// From the first key (inclusive) to the second (exclusive).
     Range(Vec<u8>, Vec<u8>),
     Prefix(Vec<u8>),
-    /// This one and all behind it.
+    /// This key and all greater keys.
     FromKey(Vec<u8>),
 }
 
-/// A put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
     pub key: Vec<u8>,
@@ -24,25 +23,24 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
-/// A read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read {
     pub span: Span,
     pub limit: i64,
     pub serializable: bool,
-    /// At a revision that does not exist yet, which is refused.
+    /// Read at a future revision, which etcd rejects.
     pub future: bool,
 }
 
-/// A revision to compare with: none ever has the first, and the second is what the client saw last
-/// plus an offset.
+/// A revision to compare with: zero, which only a missing key has, or the last revision that the
+/// client saw plus an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
     Zero,
     Seen(i64),
 }
 
-/// What a compare looks at, and what it compares it with.
+/// The target of a comparison, and the value to compare it with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operand {
     Value(Vec<u8>),
@@ -52,7 +50,7 @@ pub enum Operand {
     Lease(i64),
 }
 
-/// A compare of a transaction; over a span it holds if it does for each key.
+/// A comparison in a transaction. On a range, it succeeds only if it succeeds for every key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     pub span: Span,
@@ -60,7 +58,7 @@ pub struct Condition {
     pub operand: Operand,
 }
 
-/// A transaction.
+/// A transaction whose revisions are filled in when it is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnPlan {
     pub when: Vec<Condition>,
@@ -68,7 +66,7 @@ pub struct TxnPlan {
     pub or_else: Vec<Step>,
 }
 
-/// A part of a transaction.
+/// An operation within a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Put(Put),
@@ -83,7 +81,8 @@ pub enum Op {
     Put(Put),
     Delete(Span),
     Read(Read),
-    /// Reads the key's revision and puts if it is still that, or, if stale, was another before.
+    /// Reads the key's mod revision, then puts the key if that revision is unchanged. If `stale`,
+    /// compares with an older revision instead, so that the swap fails.
     Swap {
         put: Put,
         stale: bool,
@@ -99,7 +98,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// A name for counting.
+    /// The label under which `Counters` counts this operation.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Put(put) if put.ignore_value => "put ignoring value",
@@ -206,7 +205,7 @@ impl TxnPlan {
         let compares: Vec<Compare> = self.when.iter().map(|c| c.compare(seen)).collect();
         let steps = |steps: &[Step]| steps.iter().map(|s| s.txn_op(seen)).collect::<Vec<_>>();
         let mut txn = Txn::new();
-        // The client wants each part at most once and in this order.
+        // The client library accepts each part at most once, and only in this order.
         if !compares.is_empty() {
             txn = txn.when(compares);
         }

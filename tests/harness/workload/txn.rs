@@ -1,4 +1,4 @@
-//! Which transactions a client asks for.
+//! Generates the random nested transactions of a `Workload` client.
 
 use etcd_client::CompareOp;
 
@@ -7,18 +7,19 @@ use super::op::{At, Condition, Operand, Put, Read, Span, Step, TxnPlan};
 
 const LEVELS: usize = 4;
 
-/// The keys that a transaction may still write. etcd refuses one that puts a key twice, or deletes
-/// it and puts it, on the same path.
+/// The keys that a transaction may still write. etcd rejects a transaction that puts a key twice,
+/// or deletes and puts it, on the same execution path.
 #[derive(Clone)]
 struct Writable {
-    /// No put was planned for these, nor a delete.
+    /// The keys for which no put or delete is planned yet.
     free: Vec<usize>,
-    /// A group of keys for deletes of many, which no put touches.
+    /// The key group reserved for range deletes, which no put touches.
     deletable: usize,
 }
 
 impl OpStream {
-    /// A transaction of up to four levels that is legal on the whole; a few put a key twice.
+    /// Generates a transaction nested up to four levels deep. Most are valid; a few put a key
+    /// twice.
     pub(super) fn txn(&mut self) -> TxnPlan {
         let deletable = self.rng.usize(0..GROUPS);
         let mut free: Vec<usize> = (0..self.keys).filter(|i| i % GROUPS != deletable).collect();
@@ -26,7 +27,7 @@ impl OpStream {
         let mut writable = Writable { free, deletable };
         let mut plan = self.level(&mut writable, 1);
         if self.chance(30) {
-            // Refused at once: the same key twice.
+            // etcd rejects a duplicate key before proposing the transaction.
             let key = self.any_key();
             for _ in 0..2 {
                 plan.then.push(Step::Put(self.plain_put(key.clone())));
@@ -87,9 +88,9 @@ impl OpStream {
         }
     }
 
-    /// A read inside a transaction. At the outermost level none of a future revision: up to 3.6 the
-    /// member that proposes such a transaction refuses it and all others apply it, which splits the
-    /// cluster itself.
+    /// Generates a read inside a transaction, but never of a future revision at the outermost
+    /// level. Up to etcd 3.6, the proposing member rejects such a transaction while all other
+    /// members apply it, so the cluster's own members diverge.
     fn read_at(&mut self, level: usize) -> Read {
         let read = self.read();
         Read {
@@ -98,7 +99,8 @@ impl OpStream {
         }
     }
 
-    /// A put, mostly without options: one that is refused spoils the whole transaction.
+    /// Generates a put, usually without options, because one invalid put fails the whole
+    /// transaction.
     fn txn_put(&mut self, i: usize) -> Put {
         let key = self.key(i);
         if self.chance(300) {
@@ -108,8 +110,8 @@ impl OpStream {
         }
     }
 
-    /// Puts a key and deletes it in the next step: legal only from one nested transaction to the
-    /// next, and only in this order.
+    /// Puts a key and deletes it in the next step. etcd allows this only in two separate nested
+    /// transactions, and only in this order.
     fn put_then_delete(&mut self, steps: &mut Vec<Step>, i: usize) {
         let key = self.key(i);
         let end = [key.as_slice(), &[0]].concat();

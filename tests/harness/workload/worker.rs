@@ -1,4 +1,5 @@
-//! One client at work.
+//! Sends the operations of one `Workload` client, retries them during outages, and counts the
+//! results.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ struct Worker {
     counters: Counters,
 }
 
-/// Does `operations` one after the other, first at endpoint number `client`.
+/// Runs `operations` in order. The client's number selects the first endpoint.
 pub async fn work(
     endpoints: Vec<String>,
     client: usize,
@@ -48,12 +49,12 @@ pub async fn work(
 }
 
 impl Worker {
-    /// Does `op`, at one endpoint after the other if there is no answer.
+    /// Runs `op`, retrying at the next endpoint whenever there is no response.
     async fn persist(&mut self, op: &Op) -> Result<()> {
         *self.counters.kinds.entry(op.kind()).or_default() += 1;
         let deadline = Instant::now() + GIVE_UP_AFTER;
         loop {
-            // One operation is two requests at most.
+            // An operation takes at most two requests.
             let outcome = timeout(REQUEST_WITHIN * 2, self.attempt(op)).await;
             match outcome {
                 Ok(Ok(())) => {
@@ -138,10 +139,10 @@ impl Worker {
 
     async fn swap(&mut self, put: &Put, stale: bool) -> Result<(), Error> {
         let read = self.client.get(put.key.clone(), None).await?;
-        // 0 for a key that is not there.
+        // A missing key compares as mod revision 0.
         let mut revision = read.kvs().first().map_or(0, |kv| kv.mod_revision());
         if stale {
-            // No key was ever changed at revision 1.
+            // No key has mod revision 1: an empty etcd starts at that revision.
             revision = (revision - 1).max(1);
         }
         let key = put.key.clone();

@@ -1,4 +1,6 @@
-//! Real ZooKeeper servers, a client that writes, and a stream from them into etcd.
+//! Test support for the ZooKeeper source: real ensembles (`servers`), a client that writes
+//! (`nodes`), a TCP proxy (`relay`), a test with three concurrent writers (`writers`), and helpers
+//! that start a stream into etcd and wait for its results.
 
 mod nodes;
 mod relay;
@@ -21,7 +23,7 @@ use super::{Cluster, Source, Syncer, SyncerBuilder, Version, eventually};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Paths or keys, with their data.
+/// ZooKeeper paths or etcd keys, with their data.
 pub type Tree = BTreeMap<String, String>;
 
 pub async fn etcd(version: Version) -> Result<Cluster> {
@@ -47,7 +49,7 @@ pub async fn keys(client: &Client, prefix: &str) -> Result<Tree> {
         .collect()
 }
 
-/// Waits until these are all the keys that begin with a slash.
+/// Waits until the keys that start with a slash are exactly `expected`.
 pub async fn wait_keys(etcd: &Cluster, expected: &Tree) -> Result<()> {
     let client = etcd.client().await?;
     eventually("etcd has the expected keys", PATIENCE, async || {
@@ -76,7 +78,8 @@ pub async fn wait_in_sync(syncer: &mut Syncer) -> Result<Value> {
         .await
 }
 
-/// Waits until the stream is not in sync for this reason, and returns the whole text.
+/// Waits until the stream is not in sync with a message that contains `reason`, and returns the
+/// whole message.
 pub async fn wait_reason(syncer: &mut Syncer, reason: &str) -> Result<String> {
     let text = |status: &Value| {
         status["not_in_sync"]

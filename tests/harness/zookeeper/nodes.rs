@@ -1,4 +1,5 @@
-//! The requests that the program's own client leaves out: those that write.
+//! A ZooKeeper client for tests. It adds write requests to etcd-syncer's own client, which only
+//! reads.
 
 use anyhow::{Context, Result, bail};
 use etcd_syncer::tls::Target;
@@ -15,7 +16,7 @@ const ANY_VERSION: i32 = -1;
 pub enum Kind {
     Persistent = 0,
     Ephemeral = 1,
-    /// The server deletes it when its last child is gone.
+    /// The server deletes a container when its last child is deleted.
     Container = 4,
 }
 
@@ -46,7 +47,7 @@ pub fn set(path: &str, data: &str) -> Request {
         .int(ANY_VERSION)
 }
 
-/// Leaves access to the user of this session only.
+/// Sets the node's ACL so that only this session's user has access.
 pub fn restrict(path: &str) -> Request {
     let acl = Request::new(7)
         .bytes(path.as_bytes())
@@ -55,7 +56,8 @@ pub fn restrict(path: &str) -> Request {
     acl.bytes(b"auth").bytes(b"").int(ANY_VERSION)
 }
 
-/// The path of a Dubbo provider of one of so many services: about 400 bytes.
+/// The path, about 400 bytes long, of a Dubbo provider. Providers are spread over `services`
+/// services.
 pub fn provider(number: usize, services: usize) -> String {
     let service = format!("com.example.shop.Service{}", number % services);
     format!(
@@ -67,7 +69,7 @@ pub fn provider(number: usize, services: usize) -> String {
     )
 }
 
-/// A session. Dropping it deletes its ephemeral nodes.
+/// A ZooKeeper session. Dropping it deletes its ephemeral nodes.
 pub struct Nodes(pub Connection);
 
 impl Nodes {
@@ -80,7 +82,7 @@ impl Nodes {
         .await
     }
 
-    /// Each request must succeed.
+    /// Sends the requests, and fails if any of them fails.
     pub async fn send(&mut self, requests: impl IntoIterator<Item = Request>) -> Result<()> {
         for some in requests.into_iter().collect::<Vec<_>>().chunks(500) {
             for reply in self.0.call_all(some).await? {
@@ -100,7 +102,7 @@ impl Nodes {
         .await
     }
 
-    /// Creates `/dubbo` with the folders of so many services.
+    /// Creates `/dubbo` and the parent nodes for the providers of `services` services.
     pub async fn add_services(&mut self, services: usize) -> Result<()> {
         let folders =
             (0..services).map(|number| format!("/dubbo/com.example.shop.Service{number}"));

@@ -1,10 +1,11 @@
-//! An address that leads to one server or another, as a name does.
+//! A TCP proxy for ZooKeeper tests. It can drop its connections, or switch to another server as a
+//! DNS name would.
 
 use anyhow::Result;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// Dropping it closes its port and its connections.
+/// Dropping the relay closes its port and its connections.
 pub struct Relay {
     pub address: String,
     target: watch::Sender<Option<String>>,
@@ -26,7 +27,7 @@ impl Relay {
         Ok(Self { address, target })
     }
 
-    /// Cuts all connections. New ones go to this server, or nowhere.
+    /// Closes all connections. New connections go to `server`, or are closed if it is `None`.
     pub fn lead_to(&self, server: Option<&str>) {
         self.target.send_replace(server.map(str::to_owned));
     }
@@ -36,7 +37,7 @@ impl Relay {
     }
 }
 
-/// An error closes the connection, which both ends see.
+/// An error closes the connection for both peers.
 async fn carry(mut client: TcpStream, mut target: watch::Receiver<Option<String>>) -> Result<()> {
     let Some(address) = target.borrow_and_update().clone() else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! An ensemble on the loopback address.
+//! Starts and restarts a real ZooKeeper ensemble on the loopback address.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -11,7 +11,7 @@ use super::super::folder::Folder;
 use super::super::{Process, free_port};
 use super::Nodes;
 
-/// The class path for a release of ZooKeeper, or for `dubbo`.
+/// The class path for a ZooKeeper version, or for `dubbo`. Installs the jars if necessary.
 pub fn jars(name: &str) -> Result<String> {
     let install = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/zookeeper/install.sh");
     let output = Command::new(install).arg(name).output()?;
@@ -19,7 +19,7 @@ pub fn jars(name: &str) -> Result<String> {
     Ok(format!("{}/*", String::from_utf8(output.stdout)?.trim()))
 }
 
-/// A JVM that starts quickly.
+/// A JVM command tuned for a fast start.
 pub fn java(class_path: &str) -> Command {
     let mut java = Command::new("java");
     java.args([
@@ -33,7 +33,7 @@ pub fn java(class_path: &str) -> Command {
 }
 
 pub struct ZooKeeper {
-    // Dropped before the folder.
+    // Dropped before the directory.
     pub servers: Vec<Process>,
     pub addresses: Vec<String>,
     jars: String,
@@ -45,7 +45,7 @@ impl ZooKeeper {
         Self::start_with(release, 1, "").await
     }
 
-    /// `settings` are more lines for each server's configuration.
+    /// `settings` contains additional lines for each server's `zoo.cfg`.
     pub async fn start_with(release: &str, size: usize, settings: &str) -> Result<Self> {
         let mut ensemble = Self {
             servers: Vec::new(),
@@ -99,7 +99,8 @@ impl ZooKeeper {
         Process::spawn("ZooKeeper", server, &self.home(id).join("log"))
     }
 
-    /// Kills a server if it runs, and starts it with its data. Does not wait.
+    /// Restarts a server with its existing data, killing it first if it is running. Does not wait
+    /// until it is ready.
     pub fn respawn(&mut self, id: usize) -> Result<()> {
         self.servers[id].kill()?;
         self.servers[id] = self.spawn(id)?;

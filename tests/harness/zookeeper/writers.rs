@@ -1,7 +1,8 @@
-//! A stream from etcd, one from ZooKeeper and a person work on the same keys at random.
+//! A randomized test of a shared standby: a stream from etcd, a stream from ZooKeeper and a direct
+//! client all write the same keys.
 //!
-//! Each value begins with the letter of its writer. The history of the shared cluster shows the
-//! author of each revision, since a stream writes its checkpoint in it.
+//! Each value starts with its writer's letter. The shared cluster's history shows the author of
+//! each revision, because a stream writes its checkpoint in the same transaction.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ pub struct Tally {
     rounds: usize,
     operations: usize,
     kills: usize,
-    /// Changes of shared keys by each stream.
+    /// The number of changes to shared keys, by stream.
     changes: BTreeMap<char, usize>,
 }
 
@@ -44,7 +45,7 @@ struct Writers {
     tally: Tally,
 }
 
-/// Plays rounds for at least this long. Fails if a key is lost, or changed by the wrong writer.
+/// Runs rounds for at least `time`. Fails if a key is lost, or is changed by the wrong writer.
 pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Result<Tally> {
     let (zookeeper, primary, shared) =
         tokio::try_join!(ZooKeeper::start("3.9"), etcd(version), etcd(version))?;
@@ -89,7 +90,7 @@ pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Resul
                     writers.tally.kills += 1;
                 }
                 2..12 => relay.cut(),
-                // Bursts make the writers race.
+                // Sleep only occasionally, so that the writers race during the bursts in between.
                 12..400 => sleep(Duration::from_millis(100)).await,
                 _ => {}
             }
@@ -142,7 +143,8 @@ impl Writers {
                 self.grant().await?;
             }
             70..76 => {
-                // It would take the other branch by the value of another writer.
+                // Evaluated against another writer's value in the standby, this would take the
+                // other branch.
                 let txn = Txn::new()
                     .when([Compare::value(key, CompareOp::Less, "f")])
                     .and_then([TxnOp::put(
@@ -169,7 +171,7 @@ impl Writers {
         Ok(())
     }
 
-    /// Waits until the keys are right, and no stream has touched one for half a second.
+    /// Waits until the keys are correct and no stream has changed one for half a second.
     async fn settle(&mut self) -> Result<()> {
         for _ in 0..10 {
             eventually("the keys are right", PATIENCE, async || {

@@ -1,13 +1,14 @@
-//! Other members than those that the stream began with.
+//! Tests changes to the primary's members during replication: replaced, restored or cloned members,
+//! and `--force-new-cluster`.
 
 use anyhow::Result;
 
 use super::{EITHER, end, one, work_for};
 use crate::harness::{Scene, Version};
 
-/// The process is told that it was removed, and everybody else is, too.
+/// `--force-new-cluster` removes all other members, including the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_member_goes_on_alone() -> Result<()> {
+async fn replication_resumes_after_force_new_cluster() -> Result<()> {
     let primary = one(Version::V3_5).members(3);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
     work_for(3).await;
@@ -20,7 +21,7 @@ async fn one_member_goes_on_alone() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_are_replaced() -> Result<()> {
+async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
     let primary = one(Version::V3_6).members(3);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
     for old in 0..3 {
@@ -30,7 +31,7 @@ async fn all_are_replaced() -> Result<()> {
         scene.work().await?;
         work_for(3).await;
     }
-    // Nobody answers at the old URLs.
+    // No member is left at the originally configured URLs.
     scene.leave().await?;
     let (peers, clients) = (
         scene.primary.peer_urls().join(","),
@@ -45,9 +46,9 @@ async fn all_are_replaced() -> Result<()> {
     end("all members replaced", scene, None).await
 }
 
-/// It says what it has itself, and not what the others have.
+/// The restored member reports its own outdated state, not the cluster's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_is_put_back_alone() -> Result<()> {
+async fn replication_continues_when_one_member_is_restored() -> Result<()> {
     let primary = one(Version::V3_5).members(3);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
     let folder = tempfile::tempdir()?;
@@ -59,7 +60,8 @@ async fn one_is_put_back_alone() -> Result<()> {
     work_for(5).await;
     scene.primary.stop(member).await?;
     scene.primary.put_back(member, &copy)?;
-    // A leader that knows what the member had acknowledged would make it end itself.
+    // Restart the leader. If it remembered what the member had acknowledged, its heartbeat would
+    // make the member panic.
     let leader = scene.primary.leader().await?;
     scene.primary.stop(leader).await?;
     scene.primary.restart(leader).await?;
@@ -68,9 +70,10 @@ async fn one_is_put_back_alone() -> Result<()> {
     end("one member put back alone", scene, None).await
 }
 
-/// Somebody starts a copy of the primary, for a test. It has its ids, and reaches this process.
+/// An operator starts a clone of the primary, for example for testing. The clone has the same ids,
+/// and can reach the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_the_primary_runs_too() -> Result<()> {
+async fn clone_of_the_primary_does_not_corrupt_the_standby() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
     let folder = tempfile::tempdir()?;
     work_for(2).await;

@@ -1,6 +1,7 @@
-//! Whatever happens to a primary or a standby while entries wait: in the end both are equal, or the
-//! stream has halted and what it says helps; and never, in any second, is a standby in sync that is
-//! different. All with auth, restricted users and leases.
+//! Changes or disrupts a cluster while there is a backlog, with auth, restricted users and leases.
+//! The submodules cover membership changes, restores, standby outages and etcd upgrades. The
+//! clusters must end up equal, if necessary after the remedy that a halt suggests, and "in sync"
+//! must never be reported while they differ.
 
 mod members;
 mod restores;
@@ -13,10 +14,10 @@ use anyhow::{Result, ensure};
 
 use crate::harness::{Cluster, ClusterBuilder, End, Scene, Version};
 
-/// How long things last that an operator would notice after minutes.
+/// The duration of a long outage.
 const MINUTES: Duration = Duration::from_secs(120);
 
-/// For `end`: it may halt, with whatever reason, or not.
+/// An argument for `end` that accepts both outcomes: no halt, or a halt for any reason.
 const EITHER: Option<&str> = Some("");
 
 fn one(version: Version) -> ClusterBuilder {
@@ -27,7 +28,8 @@ async fn work_for(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
-/// Ends a scene, and says how; `halts`: what a halt must say, if there is to be one.
+/// Finishes a scene and prints its outcome. If a halt is expected, `halts` is text that its message
+/// must contain.
 async fn end(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
     let end = Box::pin(scene.end()).await?;
     let (how, seen) = match &end {

@@ -1,19 +1,19 @@
-//! A primary that is restored from a backup, in place.
+//! Tests a primary that is restored in place from a snapshot, with various terms and log lengths.
 
 use anyhow::Result;
 
 use super::{end, one, work_for};
 use crate::harness::{ClusterBuilder, Scene, Version};
 
-/// What happens after the backup and after the restore. Restarts raise the term, seconds of work make
-/// the log longer.
+/// What happens between the backup and the restore (index 0), and after the restore (index 1).
+/// Restarts raise the term, and seconds of load lengthen the log.
 struct Course {
     restarts: [usize; 2],
     seconds: [u64; 2],
-    /// The standby is frozen when the primary is restored.
+    /// Whether the standby is paused while the primary is restored.
     is_frozen: bool,
     copies: bool,
-    /// Of `etcdutl snapshot restore`.
+    /// Arguments for `etcdutl snapshot restore`.
     args: &'static [&'static str],
 }
 
@@ -52,7 +52,7 @@ async fn restored(name: &str, primary: ClusterBuilder, course: Course) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_a_lower_term_and_a_shorter_log() -> Result<()> {
+async fn restore_with_lower_term_and_shorter_log_halts() -> Result<()> {
     let course = Course {
         restarts: [3, 0],
         seconds: [12, 1],
@@ -64,7 +64,7 @@ async fn with_a_lower_term_and_a_shorter_log() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_an_equal_term_and_a_longer_log_while_the_standby_is_frozen() -> Result<()> {
+async fn restore_with_equal_term_is_copied_after_standby_pause() -> Result<()> {
     let course = Course {
         restarts: [0, 0],
         seconds: [3, 25],
@@ -76,7 +76,7 @@ async fn with_an_equal_term_and_a_longer_log_while_the_standby_is_frozen() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_a_higher_term_on_three_members() -> Result<()> {
+async fn restore_with_higher_term_on_three_members_halts() -> Result<()> {
     let course = Course {
         restarts: [0, 3],
         seconds: [3, 3],
@@ -89,7 +89,7 @@ async fn with_a_higher_term_on_three_members() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_revisions_that_clients_cannot_have_seen() -> Result<()> {
+async fn restore_with_bumped_revision_is_copied() -> Result<()> {
     let course = Course {
         restarts: [0, 0],
         seconds: [3, 3],

@@ -1,17 +1,18 @@
-//! A standby that takes nothing for minutes, while its primary works and cuts its log.
+//! Tests a standby that accepts no writes for minutes while the primary compacts its raft log, and
+//! a standby that is restored from a backup.
 
 use anyhow::{Result, ensure};
 
 use super::{MINUTES, end, one, work_for};
 use crate::harness::{ClusterBuilder, Scene, Version};
 
-/// Keeps so little of its log that it must send a snapshot afterwards.
+/// A primary that retains so few log entries that it must send a snapshot after the outage.
 fn primary(version: Version) -> ClusterBuilder {
     one(version).snapshot_count(500).catch_up_entries(500)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frozen() -> Result<()> {
+async fn replication_resumes_after_standby_is_paused() -> Result<()> {
     let primary = primary(Version::V3_5);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
     scene.standby.pause(0)?;
@@ -22,7 +23,7 @@ async fn frozen() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gone() -> Result<()> {
+async fn replication_resumes_after_standby_is_killed() -> Result<()> {
     let primary = primary(Version::V3_7);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_5), &[])).await?;
     scene.standby.kill(0)?;
@@ -33,7 +34,7 @@ async fn gone() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full() -> Result<()> {
+async fn replication_resumes_after_standby_is_out_of_space() -> Result<()> {
     let quota = ["--quota-backend-bytes=4194304"];
     let standby = one(Version::V3_6).extra_args(quota);
     let mut scene = Box::pin(Scene::begin(primary(Version::V3_6), standby, &[])).await?;
@@ -46,7 +47,8 @@ async fn full() -> Result<()> {
     let status = scene.syncer.status().await?;
     let trouble = status["standby_trouble"].as_str().unwrap_or_default();
     ensure!(trouble.contains("out of space"), "{status}");
-    // What it says, as often as it says so: the history that is left to write is larger than the quota.
+    // Apply the suggested remedy repeatedly, because the remaining history is larger than the
+    // quota.
     let mut times = 0;
     while !scene.syncer.status().await?["not_in_sync"].is_null() {
         ensure!(times < 20, "{}", scene.syncer.status().await?);
@@ -65,9 +67,9 @@ async fn full() -> Result<()> {
     end("standby full", scene, None).await
 }
 
-/// It holds less than was acknowledged.
+/// After the restore, the standby contains fewer entries than the learner has acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn put_back_to_older_files() -> Result<()> {
+async fn standby_restored_from_older_files_halts_replication() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
     let folder = tempfile::tempdir()?;
     let copy = folder.path().join("copy");

@@ -1,11 +1,13 @@
-//! Other releases of etcd, which decide some requests otherwise.
+//! Tests upgrades and downgrades of the primary. etcd versions differ in which requests they
+//! permit, so each entry must be evaluated under the rules of the version that applied it.
 
 use anyhow::Result;
 
 use super::{end, one, work_for};
 use crate::harness::{Load, Scene, Version};
 
-/// What was asked for before and after each step waits until the process comes back.
+/// Upgrades the primary while the instance is stopped, so that the backlog contains
+/// version-dependent requests from before and after the upgrade.
 async fn away_during(scene: &mut Scene, to: Version) -> Result<()> {
     scene.leave().await?;
     Load::dare_all(&scene.primary).await?;
@@ -16,7 +18,7 @@ async fn away_during(scene: &mut Scene, to: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_3_4_to_3_7_while_the_process_is_away() -> Result<()> {
+async fn upgrade_from_3_4_to_3_7_while_the_instance_is_stopped() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_4), one(Version::V3_7), &[])).await?;
     for to in [Version::V3_5, Version::V3_6, Version::V3_7] {
         work_for(3).await;
@@ -26,7 +28,7 @@ async fn from_3_4_to_3_7_while_the_process_is_away() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_3_4_to_3_7_while_the_standby_is_frozen() -> Result<()> {
+async fn upgrade_from_3_4_to_3_7_while_the_standby_is_paused() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_4), one(Version::V3_7), &[])).await?;
     for to in [Version::V3_5, Version::V3_6, Version::V3_7] {
         work_for(3).await;
@@ -41,7 +43,7 @@ async fn from_3_4_to_3_7_while_the_standby_is_frozen() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn to_another_patch_release_and_back() -> Result<()> {
+async fn change_to_another_patch_version_and_back() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_5), one(Version::V3_6), &[])).await?;
     for release in [OLD_PATCH, "3.5"] {
         work_for(3).await;
@@ -55,11 +57,11 @@ async fn to_another_patch_release_and_back() -> Result<()> {
     end("3.5.33 to 3.5.27 and back", scene, None).await
 }
 
-/// Decides what a restricted user asks for as releases before 3.5.28 do.
+/// etcd 3.5.28 changed the permission checks for the restricted user's requests.
 const OLD_PATCH: &str = "3.5.27";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_one_after_the_other() -> Result<()> {
+async fn rolling_upgrade_of_three_members() -> Result<()> {
     let primary = one(Version::V3_5).members(3);
     let mut scene = Box::pin(Scene::begin(primary, one(Version::V3_7), &[])).await?;
     for member in 0..3 {
@@ -70,7 +72,7 @@ async fn three_members_one_after_the_other() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn back_to_the_release_before() -> Result<()> {
+async fn downgrade_to_the_previous_minor_version() -> Result<()> {
     let mut scene = Box::pin(Scene::begin(one(Version::V3_6), one(Version::V3_7), &[])).await?;
     work_for(6).await;
     scene.leave().await?;
@@ -80,16 +82,17 @@ async fn back_to_the_release_before() -> Result<()> {
         .await?;
     Load::dare_all(&scene.primary).await?;
     work_for(5).await;
-    // A member of a release before the cluster's serves nobody until all members say which they run.
+    // After a downgrade, the member serves no clients until all members, including the learner,
+    // report their version.
     scene.syncer.respawn()?;
     scene.primary.restart_as(0, Version::V3_5).await?;
     Load::dare_all(&scene.primary).await?;
     end("3.6 back to 3.5", scene, None).await
 }
 
-/// The copy from before the upgrade reaches the same term as what was lost.
+/// The backup from before the upgrade reaches the same term as the discarded history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_that_is_rolled_back_halts_it() -> Result<()> {
+async fn upgrade_rolled_back_from_a_backup_halts_replication() -> Result<()> {
     for is_away in [false, true] {
         let mut scene = Box::pin(Scene::begin(one(Version::V3_5), one(Version::V3_7), &[])).await?;
         let folder = tempfile::tempdir()?;

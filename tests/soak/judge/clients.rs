@@ -1,4 +1,5 @@
-//! Drives the Go program in `clients/judge/`, and holds its verdict to the report of a move.
+//! Drives the Go consistency checker in `clients/judge/`, and checks its verdict against what the
+//! report of a switchover or failover announced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub(super) const JUDGE: &str = "clients/judge";
 #[derive(Debug, Deserialize)]
 pub(crate) struct Verdict {
     pub(crate) violations: BTreeMap<String, Finding>,
-    /// Requests and events by kind, and findings that the documents announce.
+    /// Counts of requests and events by kind, and of anomalies that the documentation allows.
     #[serde(flatten)]
     pub(crate) counts: BTreeMap<String, usize>,
 }
@@ -38,15 +39,16 @@ impl Verdict {
 pub(crate) struct Clients {
     program: Program,
     version: Version,
-    /// A move has reported merged revisions, and so announced other mod revisions.
+    /// Whether a move has reported merged revisions, which allows mod revisions to differ.
     has_merged: bool,
-    /// A cluster was compacted since the last verdict: by the test, or by a move that reported it.
+    /// Whether a cluster was compacted since the last verdict, by the test or by a move that
+    /// reported it.
     is_compacted: bool,
 }
 
 impl Clients {
-    /// With TLS the clients log in to both clusters as root, by a certificate of the primary's CA.
-    /// The standby accepts it from its next start on.
+    /// With TLS, the clients authenticate to both clusters as root, with a certificate from the
+    /// primary's CA. The standby accepts that certificate after its next restart.
     pub(crate) async fn connect(
         primary: &Cluster,
         standby: &mut Cluster,
@@ -55,7 +57,7 @@ impl Clients {
         Self::connect_via(&primary.client_address(0)?, primary, standby, version).await
     }
 
-    /// The same through another address of the primary.
+    /// Like `connect`, but through another address of the primary.
     pub(crate) async fn connect_via(
         address: &str,
         primary: &Cluster,
@@ -83,7 +85,7 @@ impl Clients {
         self.program.ask("begin").await.map(drop)
     }
 
-    /// The same with another pause after each request of a client.
+    /// Like `begin`, with a custom pause after each request.
     pub(crate) async fn begin_paced(&mut self, pause: Duration) -> Result<()> {
         let order = format!("begin {}ms", pause.as_millis());
         self.program.ask(&order).await.map(drop)
@@ -93,13 +95,14 @@ impl Clients {
         self.program.ask("burst 10s").await.map(drop)
     }
 
-    /// Reads the primary's history, so that it can be compacted.
+    /// Makes the checker save the primary's history, so that the primary can be compacted.
     pub(crate) async fn archive(&mut self) -> Result<()> {
         self.is_compacted = true;
         self.program.ask("archive").await.map(drop)
     }
 
-    /// With `may_lose`, writes after the report's revision need not be in the standby.
+    /// Moves the clients to the standby. With `may_lose`, writes after the report's revision may be
+    /// missing there.
     pub(crate) async fn move_to(
         &mut self,
         standby: &Cluster,
@@ -121,7 +124,7 @@ impl Clients {
         self.program.ask(&order).await.map(drop)
     }
 
-    /// Stops the clients. Both clusters must answer.
+    /// Stops the clients and checks their recorded history. Both clusters must be reachable.
     pub(crate) async fn verdict(&mut self) -> Result<Verdict> {
         let mut verdict: Verdict = serde_json::from_value(self.program.ask("verdict").await?)?;
         if self.has_merged {
@@ -135,7 +138,7 @@ impl Clients {
                 Finding { count, example },
             );
         }
-        // Etcd 3.4.23 drops the deletes of its compact revision.
+        // etcd 3.4.23 drops the delete events of its compact revision.
         if self.version == Version::V3_4 && count > 0 {
             verdict.excuse("missed delete in the first revision");
         }

@@ -1,5 +1,6 @@
-//! Clients record their requests and watches across switch-overs, promotions and ways back, and a
-//! checker judges the record. Both are the Go program in `clients/judge/`.
+//! Checks consistency as clients see it. Clients record their requests and watch events across
+//! switchovers, failovers and failbacks, and a checker then looks for anomalies. Both are the Go
+//! program in `clients/judge/`, which the `clients` module drives.
 
 mod clients;
 
@@ -25,7 +26,7 @@ const SOON: Duration = Duration::from_secs(180);
 #[derive(Clone, Copy, Debug)]
 enum Move {
     Switch,
-    /// The primary is killed first.
+    /// A failover: the primary is killed first.
     Promote,
 }
 
@@ -33,18 +34,19 @@ enum Move {
 enum Disturbance {
     /// The clients run at full speed.
     Burst,
-    /// The standby is stopped while the clients go on.
+    /// The standby is paused while the clients keep writing.
     Pause,
 }
 
-/// The moves between one pair of clusters. Each but the first follows a `switch --back`.
+/// The sequence of moves for one pair of clusters. Each move but the first follows a `switch
+/// --back`.
 const TOUR: [Move; 4] = [Move::Switch, Move::Switch, Move::Promote, Move::Switch];
 const DISTURBANCES: [Disturbance; 2] = [Disturbance::Burst, Disturbance::Pause];
 
 struct Pair {
     clients: Clients,
     syncer: Syncer,
-    /// The syncer of the other direction, once that has run.
+    /// The stopped instance for the opposite direction, once that direction has been used.
     reverse: Option<Syncer>,
     primary: Cluster,
     standby: Cluster,
@@ -56,7 +58,7 @@ fn ordered_args(standby: &Cluster) -> Result<Vec<String>> {
         .map_or(Ok(Vec::new()), |_| standby.ordered_args())
 }
 
-/// With the default `--exact-replay-max`.
+/// Attaches an instance with etcd-syncer's default `--exact-replay-max`.
 async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
     let builder = Syncer::builder(primary, standby)?.default_replay_limit();
     Ok(
@@ -67,7 +69,7 @@ async fn attach(primary: &Cluster, standby: &Cluster) -> Result<Syncer> {
 }
 
 impl Pair {
-    /// A seeded pair has TLS, auth and ordered writes.
+    /// A seeded pair also uses TLS, auth and ordered writes.
     async fn start(version: Version, is_seeded: bool) -> Result<Self> {
         let cluster = || match is_seeded {
             true => Cluster::builder(version).secured(Login::Certificates),
@@ -127,8 +129,8 @@ impl Pair {
         }
     }
 
-    /// Opens the standby. Returns the report, and the number of attempts: a standby that is far
-    /// behind may be refused.
+    /// Runs the switchover or failover. Returns the report and the number of attempts: the command
+    /// may fail while the standby lags far behind.
     async fn open(&mut self, kind: Move) -> Result<(Value, u32)> {
         let verb = match kind {
             Move::Switch => "switch",
@@ -142,12 +144,12 @@ impl Pair {
         Ok((opened.await?, attempts))
     }
 
-    /// Moves the clients to the open standby, and judges their record.
+    /// Moves the clients to the promoted standby, and checks their recorded history.
     async fn judge(&mut self, kind: Move, report: &Value) -> Result<Verdict> {
         let is_lost = matches!(kind, Move::Promote);
         self.clients.move_to(&self.standby, report, is_lost).await?;
         if is_lost {
-            // The checker reads its history.
+            // The checker needs to read the old primary's history.
             self.primary.restart(0).await?;
         }
         self.clients.verdict().await
@@ -155,12 +157,12 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn moves_mislead_no_client() -> Result<()> {
+async fn clients_see_a_consistent_history_across_moves() -> Result<()> {
     let moves = std::env::var("ETCD_SYNCER_TEST_MOVES");
     let moves = moves.ok().map_or(Ok(MOVES), |count| count.parse())?;
     let mut failed = Vec::new();
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
-        // A seeded pair of each release, then pairs of new clusters.
+        // First a seeded pair for each etcd version, then unseeded pairs.
         let version = Version::ALL[(tour + 2) % Version::ALL.len()];
         let mut pair = Box::pin(Pair::start(version, tour < Version::ALL.len())).await?;
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
@@ -187,7 +189,7 @@ async fn moves_mislead_no_client() -> Result<()> {
     Ok(())
 }
 
-/// Gives the key that was written last the state that it had before.
+/// Simulates a lost write: reverts the most recently written key in the standby.
 async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let (mut primary, mut standby) = (primary.client().await?, standby.client().await?);
     let keys = primary

@@ -1,15 +1,14 @@
-//! What the standby's own history shows.
+//! Verifies exactly-once replication for the kill tests, by comparing the MVCC histories of both
+//! clusters.
 //!
-//! Each transaction of the standby carries a checkpoint, which names the revision of the primary
-//! that the standby holds from then on. So its history says of each transaction which revisions of
-//! the primary it brought, and can be held against the primary's history:
+//! Each standby transaction writes a checkpoint with the primary's revision, so the standby's
+//! history shows which of the primary's revisions each transaction replicated:
 //!
-//! * While streaming, a transaction has exactly the events of the revisions between its checkpoint
-//!   and the one before: the same keys and values, each once, none besides. As the
-//!   checkpoints follow each other without a gap, every revision was applied once, whole, and in
-//!   order.
-//! * Over an installation a key may skip states. It shows no value twice and none that is older than
-//!   one it had, and at the end of the installation each key is as it was at that revision.
+//! * While streaming, a transaction must contain exactly the events of the revisions between the
+//!   previous checkpoint and its own. The checkpoints leave no gaps, so every revision was applied
+//!   once, atomically and in order.
+//! * During a snapshot installation a key may skip values, but must not repeat one or go back to an
+//!   older one. At the end of the installation, each key must equal the primary's at that revision.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -21,9 +20,9 @@ use etcd_syncer::pipeline::reserved;
 
 use super::load::{LAST, PREFIX};
 
-/// A key's value, none if it is gone.
+/// A key's value, or `None` if it was deleted.
 type State = Option<Vec<u8>>;
-/// What happened in each revision.
+/// The events of each revision.
 pub(super) type Revisions = BTreeMap<i64, BTreeMap<Vec<u8>, State>>;
 
 /// The standby's history.
@@ -32,29 +31,29 @@ pub(super) struct Standby {
     checkpoints: BTreeMap<i64, Checkpoint>,
 }
 
-/// What was shown.
+/// Statistics of a successful comparison.
 #[derive(Debug, Default)]
 #[allow(dead_code, reason = "it is printed")]
 pub(super) struct Shown {
-    /// Revisions of the primary that came as entries, each once.
+    /// Revisions of the primary that were replicated from log entries.
     pub(super) revisions_by_log: usize,
-    /// Their events.
+    /// The events in those revisions.
     pub(super) events_by_log: usize,
-    /// Transactions that brought them.
+    /// The standby transactions that contained those revisions.
     pub(super) transactions: usize,
-    /// Revisions of the primary that a snapshot stands for.
+    /// Revisions of the primary that were covered by a snapshot.
     pub(super) revisions_by_snapshot: usize,
-    /// Installations that were ended.
+    /// Completed installations.
     pub(super) installations: usize,
-    /// Events of installations, also of those that were not.
+    /// Events written by installations, including interrupted ones.
     pub(super) events_by_snapshot: usize,
-    /// Processes that wrote.
+    /// Instances that wrote to the standby.
     pub(super) processes: usize,
-    /// Bases of the ledger.
+    /// New bases of the ledger.
     pub(super) bases: usize,
 }
 
-/// Reads what ever happened in a range, until `takes` has enough.
+/// Passes every event in a key range, from revision 1 on, to `takes` until it returns false.
 async fn watched(
     client: &Client,
     (key, end): (&[u8], &[u8]),
@@ -121,16 +120,16 @@ pub(super) async fn of_standby(client: &Client) -> Result<Standby> {
     })
 }
 
-/// Goes through both histories side by side.
+/// Walks through both histories in step.
 struct Comparison<'a> {
     primary: &'a Revisions,
-    /// In which revision of the primary each value was written.
+    /// The primary's revision and key for each value. Values are unique.
     written: HashMap<&'a [u8], (i64, &'a [u8])>,
     theirs: BTreeMap<&'a [u8], &'a State>,
     ours: BTreeMap<&'a [u8], &'a State>,
-    /// The revision of the primary from which each key last had a value.
+    /// For each key, the primary's revision of the latest value in the standby.
     newest: HashMap<&'a [u8], i64>,
-    /// What the standby changed since the last checkpoint of a stream.
+    /// The standby's changes since the last checkpoint in the streaming phase.
     since: Vec<(&'a [u8], &'a State)>,
     last: &'a Checkpoint,
     is_installing: bool,
@@ -161,7 +160,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// The standby changed these keys.
+    /// Records one transaction's events, and checks that no key goes back to an older value.
     fn take(&mut self, events: &'a BTreeMap<Vec<u8>, State>) -> Result<()> {
         for (key, state) in events {
             if let Some(value) = state {
@@ -181,7 +180,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// The standby says that it holds everything up to this checkpoint's revision.
+    /// Checks a checkpoint's claim that the standby contains everything up to its revision.
     fn reach(&mut self, now: &'a Checkpoint) -> Result<()> {
         let brought = self.last.revision.0 + 1..now.revision.0 + 1;
         let mut brought_events = Vec::new();
@@ -250,7 +249,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Shows what it is for in the description of this module, or fails.
+/// Checks the properties in the module description.
 pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Shown> {
     let first = standby.checkpoints.first_key_value();
     let (_, first) = first.context("no checkpoint")?;
@@ -275,7 +274,7 @@ pub(super) fn compare(primary: &Revisions, standby: &Standby) -> Result<Shown> {
     Ok(shown)
 }
 
-/// That it finds what it is to find.
+/// Checks that the comparison detects each kind of violation.
 mod tests {
     use etcd_syncer::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 
@@ -305,7 +304,7 @@ mod tests {
         }
     }
 
-    /// A key of one letter, and its value or nothing.
+    /// Parses words that consist of a one-letter key and a value, or no value for a deletion.
     fn events(text: &str) -> BTreeMap<Vec<u8>, State> {
         let each = text.split(' ').filter(|word| !word.is_empty());
         each.map(|word| {
@@ -316,7 +315,8 @@ mod tests {
         .collect()
     }
 
-    /// Events with the revision of the checkpoint beside them, below 0 while installing.
+    /// Compares a fixed primary with standby transactions, each a list of events and the
+    /// checkpoint's revision. A negative revision marks an installation in progress.
     fn shown(transactions: &[(&str, i64)]) -> Result<Shown> {
         let primary = ["a1 b1", "a2", "b", "a3", "b4"];
         let primary: Revisions = (2..).zip(primary.map(events)).collect();
@@ -335,22 +335,23 @@ mod tests {
     }
 
     #[test]
-    fn what_came_once_is_told_from_what_did_not() -> Result<()> {
+    fn comparison_accepts_only_exactly_once_histories() -> Result<()> {
         let good = [("a1 b1", 2), ("", 2), ("a2 b", 4), ("a3 b4", 6)];
         ensure!(shown(&good)?.revisions_by_log == 5);
         let skips = [("a1 b1", 2), ("a2", -2), ("a3", -2), ("b4", -2), ("", 6)];
         ensure!(shown(&skips)?.revisions_by_snapshot == 4);
         for bad in [
-            // A revision in two parts, left out, twice, out of order, and with too much.
+            // A revision is split, skipped, repeated, reordered, or written ahead of its
+            // checkpoint.
             &[("a1", 2), ("b1 a2", 3), ("b a3", 5), ("b4", 6)][..],
             &[("a1 b1", 2), ("b", 4), ("a3 b4", 6)],
             &[("a1 b1", 2), ("a2 b", 4), ("a2", 4), ("a3 b4", 6)],
             &[("a1 b1", 2), ("b", 3), ("a2", 4), ("a3 b4", 6)],
             &[("a1 b1", 2), ("a2 b", 3), ("", 4), ("a3 b4", 6)],
-            // The checkpoint goes back, or not to the end.
+            // The checkpoint goes backwards, or stops short of the end.
             &[("a1 b1", 2), ("a2 b", 4), ("", 3), ("a3 b4", 6)],
             &[("a1 b1", 2), ("a2 b", 4), ("a3", 5)],
-            // An installation that goes back, or does not arrive.
+            // An installation goes back to an older value, or ends in the wrong state.
             &[("a1 b1", 2), ("a3", -2), ("a2", -2), ("a3 b4", 6)],
             &[("a1 b1", 2), ("a3", -2), ("", 6)],
         ] {

@@ -1,5 +1,5 @@
-//! What changes in the primary meanwhile. Each value is written once only, so that a history of
-//! values tells which write each of them is.
+//! The load on the primary during the kill tests: keys, leases, users and roles. Every value is
+//! unique, so that a value in the standby's history identifies its write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,13 @@ use tokio::task::JoinSet;
 use super::{Counts, root};
 use crate::harness::{Cluster, eventually};
 
-/// What every key begins with.
+/// The prefix of all keys.
 pub(super) const PREFIX: &str = "k/";
-/// The last key that is written.
+/// The key of the final write.
 pub(super) const LAST: &str = "k/~last";
 const KEYS: usize = 300;
-/// Keys of a kilobyte that no compression makes shorter: 8 MiB of journals make a new base.
+/// Incompressible keys of about a kilobyte. They fill the ledger's journal quickly, and 8 MiB of
+/// journal trigger a new base.
 const LONG_KEYS: usize = 1_500;
 const LONG_KEY_BYTES: usize = 1_100;
 const LONG_AT_ONCE: usize = 20;
@@ -29,16 +30,16 @@ const LARGE_LEASE_KEYS: usize = 1_000;
 const USERS: usize = 5;
 const ROLES: usize = 3;
 
-/// Words that were once the password of each user.
+/// The recent passwords of each user, including replaced ones.
 pub(super) type Words = BTreeMap<String, Vec<String>>;
 
-/// Told to all who write.
+/// State shared by all workers.
 #[derive(Debug, Default)]
 struct Orders {
     stop: AtomicBool,
-    /// Long keys are wanted faster.
+    /// Whether to write long keys at full speed.
     hurry: AtomicBool,
-    /// Values and leases are numbered through.
+    /// The counter that makes values and lease ids unique.
     next: AtomicU64,
 }
 
@@ -56,8 +57,8 @@ impl Orders {
     }
 }
 
-/// Asks until it is done: others lead now and then, and each change of roles refuses what is under
-/// way.
+/// Retries a request until it succeeds. Leader changes cause failures, and etcd rejects requests
+/// that are in flight during a role change.
 async fn insist<T>(mut ask: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> Result<()> {
     eventually(
         "the primary takes a request",
@@ -72,14 +73,14 @@ async fn insist<T>(mut ask: impl AsyncFnMut() -> Result<T, etcd_client::Error>) 
     .await
 }
 
-/// Clients at work.
+/// The running workers.
 pub(super) struct Load {
     orders: Arc<Orders>,
     client: Client,
     workers: JoinSet<(&'static str, usize, Words)>,
 }
 
-/// A client that works off its list.
+/// A client that sends one kind of request in a loop.
 struct Worker {
     client: Client,
     orders: Arc<Orders>,
@@ -112,12 +113,12 @@ impl Load {
         })
     }
 
-    /// Whether long keys are to be written as fast as can be.
+    /// Sets whether long keys are written at full speed.
     pub(super) fn hurry(&self, hurry: bool) {
         self.orders.hurry.store(hurry, Ordering::Relaxed);
     }
 
-    /// As many entries at once, or a few less.
+    /// Writes about `entries` log entries as fast as possible.
     pub(super) async fn burst(&self, entries: u64) -> Result<()> {
         let mut putting = JoinSet::new();
         for number in 0..16 {
@@ -139,7 +140,8 @@ impl Load {
         Ok(())
     }
 
-    /// A lease with many keys and many with one key each, which all end together.
+    /// Creates one lease with many keys and many leases with one key each, then revokes them all at
+    /// once.
     pub(super) async fn leases_that_end(&self) -> Result<()> {
         let mut client = self.client.clone();
         let ids: Vec<i64> = (0..30).map(|_| self.orders.lease()).collect();
@@ -170,11 +172,11 @@ impl Load {
         Ok(())
     }
 
-    /// Several changes of users at once.
+    /// Makes several user changes in quick succession.
     pub(super) async fn change_users(&self, round: u64) -> Result<()> {
         let mut auth = self.client.auth_client();
         for number in 0..4 {
-            // Each may be refused, as others change users, too.
+            // Ignore errors, because a worker changes users concurrently.
             let name = format!("once-{round}-{number}");
             let _added = auth.user_add(name.as_str(), "a word", None).await;
             let _granted = auth.user_grant_role(name.as_str(), "root").await;
@@ -185,7 +187,7 @@ impl Load {
         Ok(())
     }
 
-    /// Lets all end, and writes the last key.
+    /// Stops the workers and writes the final key.
     pub(super) async fn stop(mut self) -> Result<(Counts, Words)> {
         self.orders.stop.store(true, Ordering::Relaxed);
         let (mut counts, mut all) = (Counts::new(), Words::new());
@@ -194,7 +196,7 @@ impl Load {
             *counts.entry(what).or_default() += done;
             all.extend(words);
         }
-        // What expires by itself has done so then.
+        // Let the short leases expire first.
         tokio::time::sleep(Duration::from_secs(5)).await;
         let mut client = self.client.clone();
         insist(async || client.put(LAST, "last", None).await).await?;
@@ -203,7 +205,8 @@ impl Load {
 }
 
 impl Worker {
-    /// Counts what was taken; others lead now and then, and roles change, so much is refused.
+    /// Sends a request, counts it if it succeeds, and sleeps for `millis`. Many requests fail
+    /// because of leader and role changes.
     async fn rest<T>(
         &mut self,
         millis: u64,
@@ -223,7 +226,7 @@ impl Worker {
         format!("{PREFIX}{:03}", self.rng.usize(..KEYS))
     }
 
-    /// Puts, deletes of keys and ranges, transactions.
+    /// Sends puts, deletes of keys and ranges, and nested transactions.
     async fn keys(mut self) -> (&'static str, usize, Words) {
         while self.orders.goes_on() {
             let mut client = self.client.clone();
@@ -255,7 +258,7 @@ impl Worker {
         ("keys", self.done, Words::new())
     }
 
-    /// Transactions over long keys.
+    /// Sends transactions on long keys.
     async fn long_keys(mut self, seed: u64) -> (&'static str, usize, Words) {
         while self.orders.goes_on() {
             let mut client = self.client.clone();
@@ -282,7 +285,7 @@ impl Worker {
         ("transactions of long keys", self.done, Words::new())
     }
 
-    /// Leases that are granted, used, revoked, and that expire.
+    /// Grants, uses and revokes leases, and lets some expire.
     async fn leases(mut self) -> (&'static str, usize, Words) {
         let mut held = Vec::new();
         while self.orders.goes_on() {
@@ -300,7 +303,7 @@ impl Worker {
                     self.rest(40, client.lease_revoke(id)).await;
                 }
                 _ => {
-                    // Under a lease that may have ended, which is refused.
+                    // The lease may have expired, in which case etcd rejects the put.
                     let key = format!("{PREFIX}leased/{:02}", self.rng.u8(..60));
                     let id = self.rng.choice(&held).copied().unwrap_or_default();
                     let options = PutOptions::new().with_lease(id);
@@ -312,7 +315,7 @@ impl Worker {
         ("leases", self.done, Words::new())
     }
 
-    /// Users and roles that come, change and go.
+    /// Adds, changes and deletes users and roles.
     async fn users(mut self) -> (&'static str, usize, Words) {
         let mut words = Words::new();
         while self.orders.goes_on() {

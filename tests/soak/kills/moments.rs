@@ -1,5 +1,6 @@
-//! When to kill, and what was hit. What the process was at is read from the standby right after its
-//! end, where that tells it, and else from its status page right before.
+//! Times each kill of the kill tests, and determines which activity it interrupted: from the
+//! standby's metadata right after the kill where possible, and otherwise from the instance's status
+//! right before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,33 +17,33 @@ use super::load::Load;
 use crate::harness::Syncer;
 
 const STREAM: &str = "test";
-/// The program's own user of the standby.
+/// etcd-syncer's own user in the standby.
 const OURS: &str = "etcd-syncer";
-/// How long a moment is waited for that may not come.
+/// How long to wait for a targeted activity, which may never occur.
 const PATIENCE: Duration = Duration::from_secs(15);
 const ENTRIES_BEHIND: u64 = 50;
 
-/// When to kill.
+/// The activity that a kill targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Aim {
-    /// Any time.
+    /// A random time.
     Any,
-    /// Before it writes.
+    /// Before the instance's first write.
     Starting,
-    /// While it replays the log.
+    /// While the instance replays a backlog.
     CatchingUp,
     /// While a snapshot is being installed.
     Installing,
     /// While a new base of the ledger is being written.
     Base,
-    /// While leases end: one of many keys, or many of them.
+    /// While leases are revoked: one with many keys, and many with one key.
     Leases,
     /// While users change.
     Users,
 }
 
 impl Aim {
-    /// Of each kill; two follow each other into an installation.
+    /// The target of kill `number`. Two consecutive kills target the same installation.
     pub(super) fn of(number: usize) -> Self {
         match number % 12 {
             3 => Self::CatchingUp,
@@ -56,16 +57,17 @@ impl Aim {
     }
 }
 
-/// The newest of what the standby's own keys say.
+/// The latest state of the standby's metadata keys.
 #[derive(Clone, Debug, Default)]
 struct Latest {
     checkpoint: Option<Checkpoint>,
-    /// Highest generation of which a chunk was written.
+    /// The highest ledger generation for which a base chunk was written.
     chunk: u64,
 }
 
 impl Latest {
-    /// Some batch of an installation, by another process than `writer`, and not only its claim.
+    /// Whether an instance other than `writer` has written a batch of an installation, and not
+    /// merely claimed the stream.
     fn installs(&self, writer: u64) -> bool {
         self.checkpoint.as_ref().is_some_and(|found| {
             found.phase != Phase::Streaming && found.writer != writer && found.batch > 0
@@ -117,7 +119,7 @@ impl Observer {
         Ok(Self(latest))
     }
 
-    /// The process that wrote the checkpoint.
+    /// The id of the instance that last wrote the checkpoint.
     pub(super) fn writer(&self) -> u64 {
         let latest = self.0.borrow();
         latest.checkpoint.as_ref().map_or(0, |found| found.writer)
@@ -126,11 +128,13 @@ impl Observer {
     async fn wait(&self, accepts: impl Fn(&Latest) -> bool) {
         let mut latest = self.0.clone();
         let waiting = latest.wait_for(|latest| accepts(latest));
-        // It is killed all the same, and the count shows what was not hit.
+        // After a timeout the instance is killed anyway; the counts show which activities were
+        // missed.
         let _come = tokio::time::timeout(PATIENCE, waiting).await;
     }
 
-    /// What was hit. `writer` wrote the checkpoint before the process was started.
+    /// Returns the activities that the kill interrupted. `writer` is the checkpoint's writer from
+    /// before the killed instance started.
     pub(super) async fn look(
         &self,
         primary: &Client,
@@ -178,7 +182,7 @@ impl Observer {
     }
 }
 
-/// The standby's checkpoint.
+/// Reads the standby's checkpoint.
 async fn stored(standby: &Client) -> Result<Checkpoint> {
     let key = reserved::checkpoint_key(STREAM);
     let found = standby.kv_client().get(key.as_ref(), None).await?;
@@ -186,14 +190,14 @@ async fn stored(standby: &Client) -> Result<Checkpoint> {
     Ok(Checkpoint::decode(found.value())?)
 }
 
-/// Of one cluster: the roles of each user, the permissions of each role.
+/// A cluster's auth state: the roles of each user, and the permissions of each role.
 type Store = (BTreeMap<String, Vec<String>>, BTreeMap<String, Vec<String>>);
 
 async fn store(client: &Client) -> Result<Store> {
     let mut auth = client.auth_client();
     let mut store = Store::default();
     for user in auth.user_list().await?.users() {
-        // It may go in between.
+        // The user may have been deleted since the listing.
         if let Ok(found) = auth.user_get(user.as_str()).await {
             let mut roles = found.roles().to_vec();
             roles.sort_unstable();
@@ -211,7 +215,7 @@ async fn store(client: &Client) -> Result<Store> {
     Ok(store)
 }
 
-/// Users and roles of both, ours left out.
+/// The users and roles of both clusters, without etcd-syncer's own user.
 pub(super) async fn users(primary: &Client, standby: &Client) -> Result<(Store, Store)> {
     let (theirs, mut ours) = (store(primary).await?, store(standby).await?);
     ours.0.remove(OURS);
@@ -236,7 +240,8 @@ async fn wait_streaming(syncer: &Syncer) {
     wait_status(syncer, is_close).await;
 }
 
-/// Returns when it is time: after the first of the delays, or so soon after what is aimed at.
+/// Returns when it is time to kill: after `delay` for a random kill, or about `soon` after the
+/// targeted activity starts.
 pub(super) async fn come(
     aim: Aim,
     (delay, soon): (Duration, Duration),
@@ -288,7 +293,7 @@ pub(super) async fn come(
     Ok(())
 }
 
-/// How often each was hit.
+/// How often each activity was interrupted.
 #[derive(Debug, Default)]
 pub(super) struct Hits {
     counts: Counts,

@@ -1,4 +1,4 @@
-//! A real Kubernetes API server, and kubectl.
+//! Runs a real Kubernetes API server and kubectl for the Kubernetes soak tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -13,7 +13,7 @@ const READY_WITHIN: Duration = Duration::from_secs(120);
 const TOKEN: &str = "of-an-administrator";
 
 pub(crate) struct ApiServer {
-    // Dropped in this order: the process before its folder.
+    // Field order is drop order: the process must exit before its directory is deleted.
     process: Process,
     folder: tempfile::TempDir,
     binaries: PathBuf,
@@ -21,7 +21,8 @@ pub(crate) struct ApiServer {
     etcd: Vec<String>,
 }
 
-/// The folder with the programs of Kubernetes; the first call builds them, unless they are given.
+/// The directory with the Kubernetes binaries. Unless `ETCD_SYNCER_TEST_KUBERNETES` is set, the
+/// first call builds them.
 pub(super) async fn binaries() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("ETCD_SYNCER_TEST_KUBERNETES") {
         return Ok(folder.into());
@@ -30,12 +31,12 @@ pub(super) async fn binaries() -> Result<PathBuf> {
 }
 
 impl ApiServer {
-    /// Starts one with these options for its etcd, and waits until it is ready.
+    /// Starts an API server with these etcd flags, and waits until it is ready.
     pub(super) async fn start(etcd: Vec<String>) -> Result<Self> {
         Self::start_from(binaries().await?, etcd).await
     }
 
-    /// The same with the programs in this directory.
+    /// Like `start`, with the binaries in this directory.
     pub(crate) async fn start_from(binaries: PathBuf, etcd: Vec<String>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let authority = Authority::new("CA of Kubernetes")?;
@@ -56,12 +57,11 @@ impl ApiServer {
         Ok(server)
     }
 
-    /// Kills it.
     pub(super) fn kill(&mut self) -> Result<()> {
         self.process.kill().map(drop)
     }
 
-    /// Starts it again after that, at the same address.
+    /// Restarts the killed API server at the same address.
     pub(super) async fn restart(&mut self) -> Result<()> {
         self.process = run(&self.binaries, self.folder.path(), self.port, &self.etcd)?;
         self.wait_ready().await
@@ -78,7 +78,7 @@ impl ApiServer {
         ready.with_context(|| format!("its log:\n{}", self.process.log_ends()))
     }
 
-    /// What lets clients in.
+    /// The flags with which a client connects and authenticates.
     pub(super) fn access(&self, ca_flag: &str) -> Vec<String> {
         vec![
             format!("--server=https://127.0.0.1:{}", self.port),
@@ -87,7 +87,7 @@ impl ApiServer {
         ]
     }
 
-    /// The same as a kubeconfig file.
+    /// Writes the same credentials as `access` to a kubeconfig file.
     pub(crate) fn kubeconfig(&self) -> Result<PathBuf> {
         let server = format!("https://127.0.0.1:{}", self.port);
         let config = serde_json::json!({
@@ -103,7 +103,7 @@ impl ApiServer {
         Ok(file)
     }
 
-    /// The arguments with which curl posts this object. It is much lighter than kubectl.
+    /// The curl arguments that POST this object. curl uses much less CPU than kubectl.
     pub(crate) fn curl_args(&self, path: &str, object: &str) -> Vec<String> {
         let ca = self.folder.path().join("ca.crt").display().to_string();
         let token = format!("Authorization: Bearer {TOKEN}");
@@ -114,7 +114,7 @@ impl ApiServer {
         args.map(str::to_owned).to_vec()
     }
 
-    /// Runs kubectl, which must succeed; its stdout.
+    /// Runs kubectl, which must succeed, and returns its stdout.
     pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
         let Output {
             status,
@@ -141,7 +141,7 @@ fn run(binaries: &Path, folder: &Path, port: u16, etcd: &[String]) -> Result<Pro
     command.args(etcd).args([
         "--bind-address=127.0.0.1".to_owned(),
         format!("--secure-port={port}"),
-        // A loopback address is refused, and nobody connects to this one.
+        // The API server rejects a loopback address here. Nothing connects to this address.
         "--advertise-address=192.0.2.1".to_owned(),
         "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
         format!("--tls-cert-file={}", file("api.crt")),
@@ -150,9 +150,9 @@ fn run(binaries: &Path, folder: &Path, port: u16, etcd: &[String]) -> Result<Pro
         format!("--service-account-key-file={}", file("api.crt")),
         format!("--service-account-signing-key-file={key}"),
         format!("--token-auth-file={}", file("tokens")),
-        // Nobody runs who would make the accounts that pods need.
+        // No controller manager runs to create the service accounts that pods need.
         "--disable-admission-plugins=ServiceAccount".to_owned(),
-        // So that a test can read what is stored.
+        // Store JSON, so that tests can parse the values in etcd.
         "--storage-media-type=application/json".to_owned(),
     ]);
     Process::spawn("kube-apiserver", command, &folder.join("log"))

@@ -1,4 +1,5 @@
-//! The one address of etcd that an API server knows. Where it leads can change.
+//! A TCP proxy that gives the API server one stable etcd address, and that a test redirects to the
+//! standby.
 
 use anyhow::Result;
 use tokio::io::copy_bidirectional;
@@ -34,13 +35,13 @@ impl Forwarder {
         &self.address
     }
 
-    /// Ends all connections; new ones lead there.
+    /// Closes all connections, and sends new ones to `target`.
     pub(super) fn lead_to(&self, target: String) {
         self.target.send_replace(target);
     }
 }
 
-/// Whoever finds nobody there, or loses the other side, is told by the end of its connection.
+/// If the target is unreachable or disconnects, the client's connection is closed.
 async fn forward(mut client: TcpStream, target: &str) {
     if let Ok(mut server) = TcpStream::connect(target).await {
         copy_bidirectional(&mut client, &mut server).await.ok();

@@ -1,5 +1,6 @@
-//! `deploy/guide/kubernetes.md`, word for word: two machines, kubeadm, and what a kubelet would run
-//! there. Only the kubelet itself is missing, and of the control plane all but the API server.
+//! Runs the commands of `deploy/guide/kubernetes.md` verbatim, with kubeadm on two simulated
+//! machines. The test starts the pods in place of a kubelet, and the control plane consists only of
+//! etcd and the API server.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
@@ -18,7 +19,7 @@ const ENDPOINT: &str = "api.example.com";
 const NODES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
 const OTHER: &str = "10.1.0.1";
 
-/// What `kubeadm init` was once told on the first machine.
+/// The `kubeadm init` configuration of the original cluster on the first machine.
 const CLUSTER: &str = "\
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -41,10 +42,10 @@ const FINISH: &str = "\
 kubectl --kubeconfig /etc/kubernetes/super-admin.conf create clusterrolebinding \
   kubeadm:cluster-admins --clusterrole=cluster-admin --group=kubeadm:cluster-admins
 kubeadm init phase upload-config kubeadm --config cluster.yaml";
-/// Needs a kubelet.
+/// A command of the guide that is skipped, because it needs a kubelet.
 const KUBELET: &str = "kubeadm init phase kubelet-start --config kubeadm.yaml\n";
 
-/// What is to be typed on a machine, in order.
+/// The guide's shell blocks for one machine, in order.
 fn blocks(machine: &str) -> Vec<String> {
     let guide = include_str!("../../../deploy/guide/kubernetes.md");
     let begin = format!("```sh\n# on {machine}\n");
@@ -80,7 +81,7 @@ async fn start_api_server(machine: &mut Machine) -> Result<()> {
     ready.await.with_context(|| machine.logs())
 }
 
-/// Runs the first container of what was applied, as a kubelet of this node does.
+/// Runs the first container of the applied StatefulSet, as this node's kubelet would.
 fn run_replica(machine: &mut Machine) -> Result<()> {
     let get = "kubectl -n kube-system get -o json";
     let set: Value =
@@ -108,7 +109,7 @@ fn run_replica(machine: &mut Machine) -> Result<()> {
             Some("metadata.name") => "etcd-syncer-0".to_owned(),
             Some("metadata.namespace") => "kube-system".to_owned(),
             Some(other) => anyhow::bail!("what is {other}?"),
-            // Only those before it are known.
+            // As in Kubernetes, a value can refer only to variables defined before it.
             None => variables.iter().fold(
                 variable["value"].as_str().context("a value")?.to_owned(),
                 |text, (name, value): (&String, &String)| {

@@ -1,4 +1,5 @@
-//! Machines with addresses, `/etc` and `/var/lib` of their own, all on this one. Needs root.
+//! Simulates machines for the test of the Kubernetes guide: each has its own network namespace,
+//! `/etc` and `/var/lib`. Requires root.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use crate::harness::Process;
 
 pub(super) struct Machine {
-    // Dropped in this order: processes before their network.
+    // Field order is drop order: the processes must exit before their namespace is deleted.
     pods: Vec<Process>,
     network: Network,
     folder: PathBuf,
-    /// Where commands run, and find programs in `bin`.
+    /// The working directory of commands. Its `bin` subdirectory is on their `PATH`.
     work: PathBuf,
 }
 
@@ -40,7 +41,7 @@ fn ip(args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Two machines with these addresses, connected.
+/// Creates two connected machines with these addresses.
 pub(super) fn pair(work: &Path, addresses: [&[&str]; 2]) -> Result<[Machine; 2]> {
     let [one, other] = ["a", "b"].map(|name| format!("syncer-{}-{name}", std::process::id()));
     let networks = [Network::new(one)?, Network::new(other)?];
@@ -72,7 +73,7 @@ impl Machine {
         })
     }
 
-    /// Lets a name lead to an address.
+    /// Replaces the machine's `/etc/hosts`, so that `name` resolves to `address`.
     pub(super) fn resolve(&self, name: &str, address: &str) -> Result<()> {
         let hosts = format!("127.0.0.1 localhost\n{address} {name}\n");
         self.write("hosts", &hosts)
@@ -85,7 +86,7 @@ impl Machine {
         Ok(std::fs::write(file, text)?)
     }
 
-    /// A command that runs there.
+    /// Builds a command that runs on this machine.
     pub(super) fn command(&self, program: &str) -> Command {
         let mounts = "mount --bind \"$0/etc\" /etc && mount --bind \"$0/lib\" /var/lib";
         let enter = format!("{mounts} && exec \"$@\"");
@@ -104,7 +105,7 @@ impl Machine {
         command
     }
 
-    /// Runs these lines, each of which must succeed; what they print.
+    /// Runs shell lines, each of which must succeed, and returns their stdout.
     pub(super) fn shell(&self, lines: &str) -> Result<String> {
         let output = self.command("sh").args(["-e", "-c", lines]).output()?;
         let said = String::from_utf8_lossy(&output.stderr);
@@ -116,14 +117,14 @@ impl Machine {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Runs it until the machine is lost.
+    /// Runs a command in the background until the machine is killed or dropped.
     pub(super) fn run(&mut self, name: &str, command: Command) -> Result<()> {
         let log = self.folder.join(format!("{name}.log"));
         self.pods.push(Process::spawn(name, command, &log)?);
         Ok(())
     }
 
-    /// Does what a kubelet does with the manifest of this static pod.
+    /// Runs the command in a static pod's manifest, as a kubelet would.
     pub(super) fn run_static_pod(&mut self, name: &str) -> Result<()> {
         let manifests = self.folder.join("etc/kubernetes/manifests");
         let file = manifests.join(format!("{name}.yaml"));
@@ -137,13 +138,13 @@ impl Machine {
         self.run(name, command)
     }
 
-    /// All at once, as when the machine is lost.
+    /// Kills all processes, to simulate the loss of the machine.
     pub(super) fn kill_all(&mut self) -> Result<()> {
         let pods = self.pods.iter_mut();
         pods.map(Process::kill).try_for_each(|end| end.map(drop))
     }
 
-    /// The ends of all logs.
+    /// An excerpt of every process's log.
     pub(super) fn logs(&self) -> String {
         let logs = self.pods.iter().map(Process::log_ends);
         logs.collect::<Vec<_>>().join("\n\n")

@@ -1,4 +1,4 @@
-//! What `deploy/kubernetes/` makes, and a real API server's opinion of it.
+//! Validates the Kustomize overlays in `deploy/kubernetes/` against a real API server.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,13 +11,13 @@ use super::api_server::ApiServer;
 use crate::harness::{Cluster, Version};
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/kubernetes");
-/// Small versions of what the operator of Prometheus brings.
+/// Minimal versions of the Prometheus operator's custom resource definitions.
 const DEFINITIONS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/soak/kubernetes/monitoring.yaml"
 );
 
-/// Whoever selects pods selects ours.
+/// Checks that an object with a pod selector selects etcd-syncer's pods.
 fn check_selector(object: &Value) -> Result<()> {
     let ours = json!({"app.kubernetes.io/name": "etcd-syncer"});
     let spec = &object["spec"];
@@ -36,7 +36,8 @@ fn check_selector(object: &Value) -> Result<()> {
     Ok(())
 }
 
-/// All that the overlay makes, with monitoring.
+/// Applies the overlay and the monitoring component in a server-side dry run, and returns the
+/// objects.
 async fn applied(api: &ApiServer, copy: &Path, overlay: &str) -> Result<Vec<Value>> {
     let overlay = copy.join("overlays").join(overlay);
     let file = overlay.join("kustomization.yaml");

@@ -1,4 +1,5 @@
-//! A Kubernetes API server, two controller managers and two schedulers, with their default timeouts.
+//! Moves a Kubernetes control plane through HAProxy: an API server, two controller managers and two
+//! schedulers, all with their default timeouts.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,10 +15,12 @@ use crate::harness::{Process, Sites, Version, Wanted, eventually};
 use crate::kubernetes::api_server::ApiServer;
 use crate::program::install;
 
-/// Longer than the lease of an election, 15 s, so that a second leader has time to appear.
+/// Longer than the 15 s lease of a leader election, so that a second leader would have time to
+/// appear.
 const OBSERVED: Duration = Duration::from_secs(20);
 
-/// An instance of a component. It leads from the moment that it logs so until it exits.
+/// An instance of a control plane component. It is the leader from its "acquired lease" log line
+/// until it exits.
 struct Candidate {
     process: Process,
     _log: tempfile::NamedTempFile,
@@ -39,7 +42,8 @@ impl Candidate {
     }
 }
 
-/// Runs two instances and restarts a leader that exits, as a kubelet does. Returns only with an error.
+/// Runs two instances, and restarts a leader that exits, as a kubelet would. Returns only with an
+/// error, such as two leaders at once.
 async fn supervise(program: PathBuf, kubeconfig: &Path, exits: &AtomicUsize) -> Result<()> {
     let start = || Candidate::start(&program, kubeconfig);
     let mut candidates = [start()?, start()?];
@@ -69,8 +73,8 @@ async fn create(api: &ApiServer, object: &Value) -> Result<()> {
     api.kubectl(&args).await.map(drop)
 }
 
-/// Creates a Deployment, and waits until the controller manager has made its pod and the scheduler
-/// has placed it.
+/// Creates a Deployment, and waits until the controller manager has created its pod and the
+/// scheduler has assigned it to a node.
 async fn deploy(api: &ApiServer, name: &str) -> Result<()> {
     let labels = json!({"app": name});
     let pod = json!({

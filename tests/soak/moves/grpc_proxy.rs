@@ -1,4 +1,5 @@
-//! 100 watchers behind `etcd grpc-proxy`, which is behind HAProxy.
+//! Moves 100 watchers that connect through `etcd grpc-proxy`, which in turn connects through
+//! HAProxy.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -42,8 +43,8 @@ impl Watcher {
     }
 }
 
-/// Puts until `done` returns and ten more puts have succeeded. Returns the last revision, and the
-/// longest time between two successes.
+/// Keeps putting until `done` has completed and ten more puts have succeeded. Returns the last
+/// revision, and the longest time between two successful puts.
 async fn put_during(
     client: &mut Client,
     done: impl Future<Output = Result<()>>,
@@ -80,7 +81,7 @@ async fn wait_for_all(watchers: &[Arc<Watcher>], revision: i64) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_watchers_reach_the_last_revision() -> Result<()> {
     let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
-    // The proxy refuses a certificate with a common name, and these watchers do not log in.
+    // The proxy rejects a certificate with a common name, and these watchers do not log in.
     sites.primary.client().await?.auth_disable().await?;
     let security = sites.primary.security().context("it is secured")?;
     let files = security.issue_like(&Wanted::new("", &[]), "proxy")?;

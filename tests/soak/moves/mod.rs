@@ -1,4 +1,6 @@
-//! Real applications behind the shipped HAProxy configuration, moved by one command at a time.
+//! Runs switchovers and failovers with real applications behind the shipped HAProxy configuration:
+//! Kubernetes (`control_plane`), watchers behind a gRPC proxy (`grpc_proxy`), and PostgreSQL
+//! (`patroni`).
 
 mod control_plane;
 mod grpc_proxy;
@@ -21,11 +23,11 @@ const SOON: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Move {
     Switchover,
-    /// Kills the primary, promotes the standby, and starts the lost primary again.
+    /// Kills the primary, promotes the standby, and then restarts the old primary.
     Failover,
 }
 
-/// Each kind of move, and the way back after it.
+/// A switchover and a failover, each followed by a failback.
 const TOUR: [Move; 4] = [
     Move::Switchover,
     Move::Switchover,
@@ -33,7 +35,7 @@ const TOUR: [Move; 4] = [
     Move::Switchover,
 ];
 
-/// Performs one step of [`TOUR`], and returns when the move began.
+/// Performs one step of [`TOUR`], and returns the time at which the move started.
 async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
     if step > 0 {
         Box::pin(sites.turn_around()).await?;
@@ -72,7 +74,7 @@ async fn wait_frozen(sites: &Sites) -> Result<()> {
         .with_context(|| sites.syncer.log().unwrap_or_default())
 }
 
-/// Runs a command that writes, with pauses of 100 ms, and records when it succeeded.
+/// Repeats a writing command with pauses of 100 ms, and records when it succeeds.
 struct Writer {
     successes: Arc<Mutex<Vec<Instant>>>,
     _task: JoinSet<()>,

@@ -1,5 +1,5 @@
-//! Patroni with two PostgreSQL instances. A writer tries both all the time; only the first, which is
-//! the leader, may ever accept a write.
+//! Moves Patroni with two PostgreSQL instances, and checks for split brain: writers continuously
+//! try both instances, and only the original leader may ever accept a write.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +19,7 @@ use crate::program::install;
 const PAST_THE_TTL: Duration = Duration::from_secs(35);
 const TWO_CYCLES: Duration = Duration::from_secs(22);
 
-/// The newest of Debian's installations.
+/// The `bin` directory of the newest PostgreSQL installed from Debian packages.
 fn postgres_binaries() -> Result<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").context("install postgresql")?;
     let newest = versions.flatten().map(|entry| entry.path()).max();
@@ -125,12 +125,12 @@ fn spawn(patroni: &Path, folder: &Path) -> Result<Process> {
 #[derive(Clone, Copy)]
 enum Route {
     Haproxy,
-    /// It finds the members through HAProxy, and then connects to them directly.
+    /// Patroni discovers the members through HAProxy, and then connects to them directly.
     MemberList,
 }
 
 struct Database {
-    /// For the leader and for the replica.
+    /// The writers for the leader and for the replica.
     writers: [Writer; 2],
     leader: Node,
     replica: Node,
@@ -178,8 +178,9 @@ impl Database {
         format!("the leader:\n{leader}\nthe replica:\n{replica}")
     }
 
-    /// Restarts the replica once the leader's lease would have expired, and gives it time to take over.
-    /// Without a restart it would remember the leader's address, ask it, and hold back.
+    /// Restarts the replica once the leader's lease would have expired, and gives it time to take
+    /// over. Without a restart, the replica would remember the leader's address, contact the
+    /// leader, and not promote itself.
     async fn check(&mut self, sites: &Sites, began: Instant) -> Result<()> {
         sleep(PAST_THE_TTL).await;
         self.replica.restart().await?;
@@ -221,7 +222,7 @@ async fn a_leader_on_the_old_primary_keeps_its_lock() -> Result<()> {
     let began = Box::pin(perform(&mut sites, 0)).await?;
     database.check(&sites, began).await?;
 
-    // The control: only etcd-syncer prevented a second writable database.
+    // As a control, show that without etcd-syncer a second database becomes writable.
     sites.syncer.kill()?;
     sleep(PAST_THE_TTL).await;
     database.replica.restart().await?;

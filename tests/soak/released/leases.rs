@@ -1,4 +1,5 @@
-//! Upgrades of a standby whose primary has many leases.
+//! Tests the upgrade from an earlier release of etcd-syncer when the primary has many leases.
+//! Earlier releases granted those leases in the standby as well.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ const LEASES: u32 = 20_000;
 const PER_TXN: u32 = 100;
 const LEASE_TTL: i64 = 150;
 const RENEW_EVERY: Duration = Duration::from_secs(40);
-/// In place of the 24 hours for which release 61993ad grants leases in the standby.
+/// Replaces the TTL of 24 hours with which release 61993ad grants leases in the standby.
 const DAY: Duration = Duration::from_secs(180);
 
 async fn put_keys(client: &Client, count: u32) -> Result<()> {
@@ -31,7 +32,7 @@ async fn put_keys(client: &Client, count: u32) -> Result<()> {
     Ok(())
 }
 
-/// Grants leases with the ids from 1 on, each with one key.
+/// Grants leases with ids starting at 1, each with one key.
 async fn grant_leases(client: &Client, count: u32) -> Result<()> {
     for part in 0..count / PER_TXN {
         let ids = (1..=PER_TXN).map(|number| i64::from(part * PER_TXN + number));
@@ -89,7 +90,7 @@ async fn leased_keys(standby: &Cluster) -> Result<BTreeMap<Vec<u8>, i64>> {
         .collect())
 }
 
-/// How many ids of the primary's leases are in use in the standby.
+/// The number of the primary's lease ids that exist in the standby.
 async fn old_leases(standby: &Cluster) -> Result<usize> {
     let listed = standby.client().await?.leases().await?;
     let ids = listed.leases().iter().map(|lease| lease.id());
@@ -97,7 +98,7 @@ async fn old_leases(standby: &Cluster) -> Result<usize> {
 }
 
 async fn upgrade_under_load(primary: &Cluster, standby: &Cluster) -> Result<()> {
-    // Release 39c31c0 refuses the flag, and ignores the variable.
+    // Use the variable: release 39c31c0 ignores it, but would reject the flag.
     let day = format!("{}s", DAY.as_secs());
     let old = old_syncer(primary, standby)?.env("ETCD_SYNCER_STANDBY_LEASE_TTL", day);
     let (mut syncer, _) = attach_within(primary, old, SOON).await?;
@@ -163,10 +164,10 @@ async fn a_large_standby_loses_no_key() -> Result<()> {
     }
 }
 
-/// The worst case: this release has had no time to revoke the old one's leases.
+/// The worst case: the new release has had no time to revoke the old release's leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
-async fn a_promotion_stops_the_old_process_and_replaces_its_leases() -> Result<()> {
+async fn promotion_stops_the_old_instance_and_replaces_its_leases() -> Result<()> {
     const FEW: u32 = 2_000;
     let (mut primary, standby) = Box::pin(clusters()).await?;
     let (mut old, _) = attach_within(&primary, old_syncer(&primary, &standby)?, SOON).await?;

@@ -1,5 +1,5 @@
-//! Upgrades from the binary of a released version, under load. No test builds one, so these run only
-//! on request:
+//! Tests upgrades from an earlier release of etcd-syncer under load: with many leases, and with
+//! both releases running at once. These tests need the old binary, so they run only on request:
 //!
 //! ```sh
 //! ETCD_SYNCER_TEST_OLD_BINARY=/path/to/etcd-syncer \
@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_secs(300);
 const WRITERS: u32 = 10;
 const WRITES_PER_SECOND: u32 = 500;
 
-/// A primary and a standby. The standby syncs its disk, which is most of the cost of a revoke.
+/// Starts a primary and a standby. The standby uses fsync, which is most of the cost of a revoke.
 async fn clusters() -> Result<(Cluster, Cluster)> {
     let builder = || Cluster::builder(Version::V3_6);
     tokio::try_join!(builder().no_fsync().start(), builder().start())
@@ -35,7 +35,7 @@ fn old_syncer(primary: &Cluster, standby: &Cluster) -> Result<SyncerBuilder> {
     Ok(Syncer::builder(primary, standby)?.program(program))
 }
 
-/// Waits until the standby has a write that the primary takes now.
+/// Writes a marker to the primary, and waits until it reaches the standby.
 async fn catch_up(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let key = format!("marker/{}", fastrand::u64(..));
     primary.client().await?.put(key.as_str(), "", None).await?;
@@ -50,7 +50,8 @@ async fn catch_up(primary: &Cluster, standby: &Cluster) -> Result<()> {
     .await
 }
 
-/// A steady load. Each write creates a key that stays, so no later write hides its loss.
+/// A steady load. Each write creates a key that is never overwritten, so no later write can hide
+/// its loss.
 struct Writers {
     tasks: JoinSet<Result<u64>>,
     stop: CancellationToken,

@@ -1,4 +1,5 @@
-//! A process of the old release and one of this release on the same stream.
+//! Runs an instance of an earlier release and one of this release on the same stream, as during a
+//! rolling upgrade. Only one of them may write.
 
 use anyhow::{Result, ensure};
 
@@ -58,13 +59,13 @@ async fn side_by_side(old_first: bool) -> Result<()> {
     let roles = roles.await?;
     catch_up(&primary, &standby).await?;
     if roles.0 == Role::Writes {
-        // A release that holds the lock keeps the stream until it is stopped.
+        // An old release that supports the lock stays active until it is stopped.
         ensure!(old_first && roles.1 == Role::Waits, "{roles:?}");
         old.terminate()?;
         old.wait_exit(SOON).await?;
         wait_phase(&mut new, "streaming").await?;
     }
-    // As a supervisor would.
+    // Restart the old instance, as a supervisor would.
     old.respawn()?;
     let restarted = eventually("the old process exits or waits", SOON, async || {
         let role = role(&mut old).await?;
@@ -89,12 +90,12 @@ async fn side_by_side(old_first: bool) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
-async fn the_new_process_joins_the_old_one() -> Result<()> {
+async fn only_one_instance_writes_when_the_old_release_starts_first() -> Result<()> {
     Box::pin(side_by_side(true)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
-async fn the_old_process_joins_the_new_one() -> Result<()> {
+async fn only_one_instance_writes_when_the_new_release_starts_first() -> Result<()> {
     Box::pin(side_by_side(false)).await
 }

@@ -1,4 +1,5 @@
-//! The source, proxies, auth and member replacements of a schedule, and the faults they allow. Pure.
+//! The deployment of a fault schedule (source, proxies, auth and member replacement), and the
+//! additional faults that it allows. Pure.
 
 use fastrand::Rng;
 
@@ -6,7 +7,7 @@ use super::plan::{Fault, Process, Side, pick};
 use crate::harness::{Login, Source};
 use crate::proxy::Route;
 
-/// In front of a cluster's client URLs.
+/// The proxy in front of a cluster's client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proxy {
     /// HAProxy in TCP mode, round robin.
@@ -14,15 +15,15 @@ pub(super) enum Proxy {
     GrpcProxy,
 }
 
-/// What surrounds the syncers.
+/// The environment in which the instances run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Deployment {
     pub(super) source: Source,
-    /// TLS and auth on both sides, and changes of users.
+    /// Enables TLS and auth on both clusters, and user changes.
     pub(super) login: Option<Login>,
     pub(super) primary_proxy: Option<Proxy>,
     pub(super) standby_proxy: Option<Proxy>,
-    /// Those of the primary, and those of a standby behind a proxy.
+    /// Whether members are replaced: the primary's, and the standby's if it is behind a proxy.
     pub(super) replaces_members: bool,
 }
 
@@ -38,7 +39,7 @@ impl Deployment {
     pub(super) fn draw(source: Source, rng: &mut Rng) -> Self {
         let (balancer, grpc_proxy) = (Some(Proxy::Balancer), Some(Proxy::GrpcProxy));
         let primary_proxy = pick(rng, [None, balancer, grpc_proxy]);
-        // With `Both` the syncers log in by password, and the test's clients by certificate.
+        // With `Both`, etcd-syncer logs in by password, and the test's clients by certificate.
         let login = pick(
             rng,
             [
@@ -50,7 +51,8 @@ impl Deployment {
         );
         Self {
             source,
-            // grpc-proxy passes on no certificate, and opens no watch after a token has expired.
+            // grpc-proxy does not forward client certificates, and cannot open a watch after a
+            // token has expired.
             login: login.filter(|_| primary_proxy != grpc_proxy),
             primary_proxy,
             standby_proxy: pick(rng, [None, balancer, balancer]),
@@ -69,12 +71,13 @@ impl Deployment {
         self.replaces_members && (side == Side::Primary || self.standby_proxy.is_some())
     }
 
-    /// The watch source has to follow the member list, so it gets the members' own URLs.
+    /// Whether the watch source has to follow the member list, and therefore connects directly to
+    /// the members.
     pub(super) fn watches_members(self) -> bool {
         self.source == Source::Watch && self.replaces_members && self.primary_proxy.is_none()
     }
 
-    /// One of each fault that only this deployment allows.
+    /// One of each fault that applies only to this deployment.
     pub(super) fn faults(self, rng: &mut Rng) -> Vec<Fault> {
         let mut faults = Vec::from_iter(self.login.map(|_| Fault::ChangeUsers(rng.u64(..))));
         for side in [Side::Primary, Side::Standby] {
@@ -86,7 +89,8 @@ impl Deployment {
         faults
     }
 
-    /// The nearest fault that has an effect here.
+    /// Replaces a fault that would have no effect in this deployment with the most similar
+    /// effective one.
     pub(super) fn adapt(self, fault: Fault, has_voter_links: bool) -> Fault {
         let Fault::Link(route, direction, condition) = fault else {
             let has_no_learner = fault == Fault::ReplaceLearner && self.source == Source::Watch;
@@ -112,13 +116,14 @@ impl Deployment {
         Fault::Link(route, direction, condition)
     }
 
-    /// To the primary's peer ports. With TLS a proxy cannot tell the voters from the syncers.
+    /// The route to the primary's peer ports. With TLS, a proxy cannot distinguish voters from
+    /// etcd-syncer.
     pub(super) fn peer_route(self) -> Route {
         self.login
             .map_or(Route::ToPrimaryPeers, |_| Route::BetweenVoters)
     }
 
-    /// Its names in the tally.
+    /// The deployment's labels in the tally.
     pub(super) fn kinds(self) -> [String; 4] {
         let source = self.source;
         [

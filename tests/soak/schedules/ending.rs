@@ -1,4 +1,5 @@
-//! Opens the standby under load, and holds it to the report and to the primary's history.
+//! Ends a fault schedule with a switchover or failover under load, and checks the promoted standby
+//! against the command's report and the primary's history.
 
 use std::sync::atomic::Ordering;
 
@@ -23,7 +24,7 @@ impl Stage {
         self.recorders
             .move_to(&self.standby, &report, !lost.is_empty())
             .await?;
-        // The primary's history is the reference.
+        // Restart the primary, because its history is the reference.
         lost.iter()
             .try_for_each(|member| self.primary.spawn(*member))?;
         self.stop_tasks().await?;
@@ -42,9 +43,9 @@ impl Stage {
         Ok(())
     }
 
-    /// Repeats the command: a standby that is still recovering may be refused.
+    /// Retries the command, which may fail while the standby is still recovering.
     async fn open(&self, verb: &str) -> Result<Value> {
-        // Commands do not follow the member list, so they get the current URLs.
+        // Commands do not follow the member list, so pass the current URLs.
         let mut args = self.primary_args(&self.endpoints(Side::Primary))?;
         let urls = self.endpoints(Side::Standby);
         if self.setup.is_ordered {
@@ -89,7 +90,8 @@ impl Stage {
         self.compare_users_once_open(revision, ending == Ending::Promote)
             .await?;
         if self.setup.is_aligned {
-            // Merged or not, each revision that a client can still watch must be the primary's.
+            // Even after a merge, each revision that a client can still watch must match the
+            // primary's.
             let mut served = History::default();
             served.update(&self.standby).await?;
             let count = self.primary_history.compare(&served, 1..=revision, true)?;

@@ -1,4 +1,4 @@
-//! Injects faults, and heals them.
+//! Injects and heals the faults of a schedule on its running `Stage`.
 
 use anyhow::{Context, Result, ensure};
 
@@ -76,7 +76,8 @@ impl Stage {
             Fault::ExtraMember(side) => {
                 self.wait_for_clusters().await?;
                 let cluster = self.cluster(side);
-                // Of two voters, a leader that removes itself can leave the other without a quorum.
+                // With two voters, a leader that removes itself can leave the other without a
+                // quorum.
                 cluster.move_leader(cluster.current_members()[0]).await?;
                 remove_durably(cluster, cluster.size() - 1).await?;
             }
@@ -127,7 +128,7 @@ impl Stage {
         let next = Version::ALL.into_iter().find(|next| *next > self.version);
         let next = next.unwrap_or(self.version);
         for member in running(self.cluster(side))? {
-            // A graceful stop waits for the streams of a syncer that is stopped.
+            // Kill the member: a graceful shutdown would wait for the streams of a paused instance.
             self.cluster(side).kill(member)?;
             self.cluster(side).spawn_as(member, next).await?;
             self.wait_for_clusters().await?;
@@ -148,7 +149,7 @@ impl Stage {
     }
 }
 
-/// Fails if the syncer has ended by itself, which its restart would hide.
+/// Kills the instance. Fails if it has already exited, because the restart would hide that.
 pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
     let ended = syncer.exit_status()?;
     ensure!(ended.is_none(), "a syncer ended with {ended:?}");

@@ -1,4 +1,5 @@
-//! HAProxy or `etcd grpc-proxy` in front of a cluster's client URLs.
+//! Runs HAProxy or `etcd grpc-proxy` in front of a cluster's client URLs, for the deployed fault
+//! schedules.
 
 use std::process::Command;
 
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 use super::deployment::Proxy;
 use crate::harness::{Cluster, GrpcProxy, Process, free_port};
 
-/// Without health checks: each connection goes to the next member that accepts it.
+/// There are no health checks: each connection goes to the next member that accepts it.
 const HAPROXY_CONFIG: &str = "
 global
     maxconn 1000
@@ -27,7 +28,7 @@ pub(super) struct Front {
     proxy: Proxy,
     address: String,
     pub(super) url: String,
-    // Dropped before the folder.
+    // Dropped before the directory.
     process: Option<Process>,
     folder: TempDir,
 }
@@ -51,7 +52,8 @@ impl Front {
         self.process = None;
     }
 
-    /// At the same URL, with the cluster's current members. Does not wait for it.
+    /// Restarts the proxy at the same URL with the cluster's current members. Does not wait until
+    /// it is ready.
     pub(super) fn restart(&mut self, cluster: &Cluster) -> Result<()> {
         self.kill();
         let command = match self.proxy {
@@ -64,7 +66,8 @@ impl Front {
         Ok(())
     }
 
-    /// Fails if it has ended by itself, as when another process took its port during a kill.
+    /// Fails if the proxy has exited, for example because another process took its port while it
+    /// was down.
     pub(super) fn check(&mut self) -> Result<()> {
         if let Some(process) = &mut self.process
             && let Some(status) = process.exit_status()?
@@ -92,7 +95,7 @@ impl Front {
         Ok(command)
     }
 
-    /// Its output, over restarts.
+    /// The proxy's output, across restarts.
     pub(super) fn log(&self) -> Result<Vec<u8>> {
         Ok(std::fs::read(self.folder.path().join("log"))?)
     }

@@ -1,4 +1,5 @@
-//! The events of a cluster by revision, as a watch delivers them.
+//! Records a cluster's events by revision through a watch, so that a fault schedule can compare the
+//! standby's history with the primary's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,16 +14,16 @@ use crate::harness::{Cluster, Keys, META_PREFIX, Stored, eventually};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// The last state of each key that a revision changed; None if that is its deletion.
+/// The final state of each key that a revision changed, or `None` if the key was deleted.
 type Changes = BTreeMap<Bytes, Option<Stored>>;
 
 #[derive(Default)]
 pub(super) struct History {
-    /// Without revisions that were compacted before they were read.
+    /// Omits revisions that were compacted before they were read.
     revisions: BTreeMap<i64, Changes>,
-    /// Keys that one revision changed twice. A standby gets only their last state.
+    /// Keys that changed twice in one revision. The standby receives only their final state.
     twice: BTreeMap<Bytes, BTreeSet<i64>>,
-    /// The revision up to which it was read.
+    /// The last revision that was read.
     pub(super) last: i64,
 }
 
@@ -42,7 +43,7 @@ pub(super) async fn revision(client: &Client) -> Result<i64> {
 }
 
 impl History {
-    /// Reads on, up to the cluster's revision.
+    /// Reads the new events, up to the cluster's current revision.
     pub(super) async fn update(&mut self, cluster: &Cluster) -> Result<()> {
         eventually("the history is read", PATIENCE, async || {
             let client = cluster.client().await?;
@@ -56,9 +57,9 @@ impl History {
         .await
     }
 
-    /// Ends early at a compaction.
+    /// Returns early if the watch is cancelled by a compaction.
     async fn watch(&mut self, client: &Client, end: i64) -> Result<()> {
-        // The first revision is skipped: if it is the compact revision, it may lack deletions.
+        // Skip the first revision: if it is the compact revision, its deletions may be missing.
         let start = self.last;
         let options = WatchOptions::new()
             .with_all_keys()
@@ -90,7 +91,7 @@ impl History {
         }
     }
 
-    /// The keys at a revision, of a history without gaps.
+    /// The keys at a revision. The history must have no gaps.
     pub(super) fn keys_at(&self, revision: i64) -> Keys {
         let changes = self.revisions.range(..=revision).flat_map(|(_, all)| all);
         let latest: BTreeMap<_, _> = changes.collect();
@@ -100,8 +101,9 @@ impl History {
         present.collect()
     }
 
-    /// Holds the standby to the primary's events in those of `revisions` that both have, and counts
-    /// them. After a merge, versions and create revisions may differ.
+    /// Checks that the standby's events match the primary's in each of `revisions` that both
+    /// histories contain, and returns the number of revisions compared. After a merge, versions and
+    /// create revisions may differ.
     pub(super) fn compare(
         &self,
         standby: &Self,

@@ -1,4 +1,5 @@
-//! A small disk and a wall clock that belong to one syncer.
+//! Gives an instance its own small disk (a tmpfs) and wall clock (libfaketime), so that a fault
+//! schedule can fill the disk or shift the clock.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
@@ -10,9 +11,9 @@ use tempfile::TempDir;
 
 use crate::harness::{Syncer, SyncerBuilder};
 
-/// A syncer leaves 256 MiB free.
+/// etcd-syncer keeps 256 MiB of its disk free.
 const DISK_BYTES: u64 = 1 << 30;
-/// The disk shrinks to this before it is filled.
+/// The disk shrinks to this size before it is filled.
 const FULL_BYTES: u64 = 16 << 20;
 
 pub(super) struct Host(TempDir);
@@ -25,7 +26,7 @@ pub(super) fn faketime_library() -> Result<PathBuf> {
     found.context("fault schedules set clocks with libfaketime: install that package")
 }
 
-/// Kills the syncer, and removes the shared memory that libfaketime then leaves behind.
+/// Kills the instance, and deletes the shared memory that libfaketime then leaves behind.
 pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
     syncer.kill()?;
     for name in ["faketime_shm", "sem.faketime_sem"] {
@@ -58,7 +59,7 @@ impl Host {
         self.0.path().join(name)
     }
 
-    /// Gives the syncer this disk and this clock.
+    /// Configures the instance to use this disk and this clock.
     pub(super) fn equip(&self, syncer: SyncerBuilder) -> Result<SyncerBuilder> {
         Ok(syncer
             .data_dir(&self.path("disk/data"))

@@ -1,4 +1,5 @@
-//! Replaces the members of a cluster one by one, as Cluster API and managed upgrades do.
+//! Replaces a cluster's members one by one during a fault schedule, as Cluster API and managed
+//! upgrades do.
 
 use std::time::Duration;
 
@@ -11,12 +12,13 @@ use super::plan::Side;
 use super::stage::{PATIENCE, Stage};
 use crate::harness::{Cluster, Source, Syncer, eventually};
 
-/// A new member and the one that it replaces both run for so long. The watch source reads the
+/// How long a new member and the member that it replaces both run. The watch source reads the
 /// member list every 2 s.
 const OVERLAP: Duration = Duration::from_secs(5);
 
-/// A member writes its commit index to disk only with the next entry. If the last of two voters is
-/// killed before, it waits for the removed one's vote forever. Listing alarms makes an entry.
+/// Removes a member, then lists alarms to create another log entry. etcd persists its commit index
+/// only with the next entry; if the remaining one of two voters were killed before that, it would
+/// wait forever for the removed member's vote.
 pub(super) async fn remove_durably(cluster: &mut Cluster, member: usize) -> Result<()> {
     cluster.remove_member(cluster.member_id(member)?).await?;
     eventually("an entry follows the removal", PATIENCE, async || {
@@ -30,10 +32,10 @@ pub(super) async fn remove_durably(cluster: &mut Cluster, member: usize) -> Resu
 }
 
 impl Stage {
-    /// Bit `n` of `kills`: the syncers are down while member `n` is replaced.
+    /// If bit `n` of `kills` is set, the instances are down while member `n` is replaced.
     pub(super) async fn replace_members(&mut self, side: Side, kills: u8) -> Result<()> {
-        // The watch source keeps the member list in memory: after a restart it needs a configured
-        // member, and an operator who updates the configuration.
+        // The watch source keeps the member list only in memory. After a restart it needs a
+        // configured member, so the operator has to update the configuration.
         let needs_config = side == Side::Primary && self.setup.deployment.watches_members();
         if needs_config {
             self.wait_in_sync().await?;
@@ -64,7 +66,7 @@ impl Stage {
                 syncer.respawn_with(&args)?;
             }
         } else if side == Side::Primary && self.setup.deployment.source == Source::Raft {
-            // No configured peer URL is a member's now.
+            // Restart although none of the configured peer URLs belongs to a member any more.
             self.syncers.iter_mut().try_for_each(kill)?;
             self.syncers.iter_mut().try_for_each(Syncer::respawn)?;
         }
@@ -76,7 +78,7 @@ impl Stage {
         self.restart_front(side)?;
         sleep(OVERLAP).await;
         let cluster = self.cluster(side);
-        // Of two voters, a leader that removes itself can leave the other without a quorum.
+        // With two voters, a leader that removes itself can leave the other without a quorum.
         if cluster.leader().await? == old {
             cluster.move_leader(new).await?;
         }

@@ -1,11 +1,13 @@
-//! Faults by schedule: a seed draws two clusters, one or two syncers, rounds of combined faults,
-//! and a `switch` or a `promote` at the end. The judge's clients record throughout.
-//! The `deployed_` tests also draw load balancers, grpc-proxy, TLS with auth, and members that are
-//! replaced one by one.
-//! Needs root, for a tmpfs, and libfaketime.
+//! Randomized fault schedules. A seed determines two clusters, one or two instances, rounds of
+//! combined faults, and a final `switch` or `promote`. The submodules generate the schedule, run
+//! its processes, inject the faults and check the results. The consistency checker's clients record
+//! throughout.
 //!
-//! Each release plays new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays one
-//! schedule: the same faults and requests, though not the same interleaving.
+//! The `deployed_` tests add load balancers, grpc-proxy, TLS with auth, and rolling member
+//! replacement. All tests require root, for a tmpfs, and libfaketime.
+//!
+//! Each etcd version runs new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays
+//! one schedule, with the same faults and requests but not the same interleaving.
 
 mod deployment;
 mod ending;
@@ -77,7 +79,7 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
         stage.check_tasks()?;
     }
     for syncer in &stage.syncers {
-        // One that has just restarted has no status yet, and nothing to count.
+        // An instance that has just restarted has no status yet, and nothing to count.
         if let Ok(status) = syncer.status().await {
             let proposed = status["ordered_writes"]["proposed"].as_u64().unwrap_or(0);
             stage
@@ -189,8 +191,8 @@ async fn deployed_with_a_watch() -> Result<()> {
     play_deployments(|seed| Schedule::draw_deployed(Source::Watch, seed)).await
 }
 
-/// A voter that joins lists the learner as a voter until it has caught up. A syncer that believes
-/// it removes itself.
+/// A joining voter lists the learner as a voter until it has caught up. If etcd-syncer trusted that
+/// list, it would remove itself from the cluster.
 #[tokio::test]
 async fn the_learner_stays_while_voters_join() -> Result<()> {
     let round = |_| Round {

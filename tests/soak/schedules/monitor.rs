@@ -1,4 +1,5 @@
-//! Asks a syncer for `/insync` every 200 ms, and compares both clusters after each yes.
+//! Checks "in sync" during a fault schedule: polls an instance's `/insync` every 200 ms, and
+//! compares both clusters after each positive response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,7 +17,8 @@ use crate::harness::{Keys, STREAM, http_get, key_differences};
 
 const PERIOD: Duration = Duration::from_millis(200);
 const READ_WITHIN: Duration = Duration::from_secs(2);
-/// A standby that is proven in sync has every write of this age. A proof holds for 5 s.
+/// A standby that is verified to be in sync must have every write of this age. A verification is
+/// valid for 5 s.
 const STALE_MAX: Duration = Duration::from_secs(15);
 
 pub(super) struct Monitor {
@@ -24,7 +26,7 @@ pub(super) struct Monitor {
     pub(super) primary: Client,
     pub(super) standby: Client,
     pub(super) has_proof: bool,
-    /// The highest revision at which both sides were equal.
+    /// The highest revision at which both clusters were equal.
     pub(super) equal_at: Arc<AtomicI64>,
     pub(super) tally: Tally,
 }
@@ -47,7 +49,7 @@ pub(super) async fn checkpoint(standby: &Client) -> Result<(Checkpoint, i64)> {
 /// The clients' keys at a revision, and the cluster's latest revision.
 pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64)> {
     let options = GetOptions::new().with_from_key().with_revision(revision);
-    // The syncer's keys sort before letters.
+    // etcd-syncer's metadata keys sort before letters, so this range excludes them.
     let answer = client.kv_client().get("a", Some(options)).await?;
     let keys = answer
         .kvs()
@@ -60,7 +62,7 @@ pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64
 }
 
 impl Monitor {
-    /// Ends only with a violation.
+    /// Returns only if it finds a violation.
     pub(super) async fn run(self) -> Result<()> {
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,7 +98,8 @@ impl Monitor {
         }
     }
 
-    /// None if a cluster is down or compacted, or an installation has begun since the answer.
+    /// Returns `None` if a cluster is down or compacted, or an installation has started since the
+    /// response.
     async fn try_sample(&self) -> Result<Option<Sample>> {
         match timeout(READ_WITHIN, self.sample()).await {
             Ok(Ok(sample)) if sample.checkpoint.phase == Phase::Streaming => Ok(Some(sample)),

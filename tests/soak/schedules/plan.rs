@@ -1,4 +1,4 @@
-//! Draws a schedule from a seed. Pure.
+//! Generates a fault schedule from a seed: the setup, the rounds of faults, and the ending. Pure.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::deployment::Deployment;
 use crate::harness::{Login, Source};
 use crate::proxy::{Condition, Direction, Route};
 
-/// Enough for a backlog that may be merged.
+/// Enough requests for a backlog whose revisions may be merged.
 const BURST: Range<usize> = 700..1_200;
 const ROUNDS: usize = 12;
 
@@ -22,7 +22,7 @@ pub(super) enum Side {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Process {
     Syncer(usize),
-    /// Counted among the current members, from the oldest.
+    /// The index among the current members, oldest first.
     Member(Side, usize),
 }
 
@@ -33,36 +33,38 @@ pub(super) enum Fault {
     Kill(Process),
     /// SIGSTOP.
     Stop(Process),
-    /// To the next member.
+    /// Transfers leadership to the next member.
     MoveLeader(Side),
     /// SIGKILL for the standby's leader, whichever member that is.
     KillStandbyLeader,
     /// A voter is added and made the leader. Healing removes it.
     ExtraMember(Side),
-    /// The learner is removed, and added with a new id.
+    /// The learner is removed and added again with a new id.
     ReplaceLearner,
-    /// A rolling restart into the release after the schedule's, if there is one.
+    /// A rolling upgrade to the etcd version after the schedule's, or a rolling restart if there is
+    /// none.
     Upgrade(Side),
     /// The members restart with a quota that their databases exceed.
     Quota(Side),
-    /// The data directory of this syncer has no space.
+    /// This instance's data directory runs out of space.
     DiskFull(usize),
-    /// The wall clock of this syncer is off by so many seconds.
+    /// This instance's wall clock is shifted by this many seconds.
     Clock(usize, i32),
-    /// So many requests at full speed.
+    /// This many requests at full speed.
     Burst(usize),
-    /// The primary is compacted at its revision.
+    /// The primary is compacted at its current revision.
     Compact,
     /// SIGKILL for the proxy in front of this cluster.
     KillProxy(Side),
-    /// The primary's users, roles and passwords change as this seed draws.
+    /// Random changes, from this seed, to the primary's users, roles and passwords.
     ChangeUsers(u64),
-    /// All members, one by one. The bits tell during which steps the syncers are down.
+    /// Replaces all members one by one. The bits select the steps during which the instances are
+    /// down.
     ReplaceMembers(Side, u8),
 }
 
 impl Fault {
-    /// Its name in the tally.
+    /// The fault's label in the tally.
     pub(super) fn kind(self) -> String {
         let name = |process| match process {
             Process::Syncer(_) => "Syncer".to_owned(),
@@ -90,7 +92,7 @@ impl Fault {
         }
     }
 
-    /// Its place in a round: faults that need a quorum come before those that can cost it.
+    /// The order within a round: faults that need a quorum come before faults that can break it.
     fn rank(self) -> u8 {
         match self {
             Self::ExtraMember(_) | Self::ReplaceLearner | Self::ReplaceMembers(..) => 0,
@@ -135,16 +137,16 @@ pub(super) struct Setup {
     pub(super) primary_members: usize,
     pub(super) standby_members: usize,
     pub(super) syncers: usize,
-    /// The primary keeps few entries, so an absence ends with a snapshot.
+    /// Whether the primary retains so few log entries that an outage requires a snapshot.
     pub(super) cuts_log: bool,
-    /// The syncers get `--primary-endpoints`.
+    /// Whether the instances get `--primary-endpoints`, with which they verify the revision.
     pub(super) has_proof: bool,
     pub(super) is_aligned: bool,
     pub(super) exact_replay_max: &'static str,
     /// Ordered writes, TLS and auth, and enough load that chains are always in flight.
     pub(super) is_ordered: bool,
     pub(super) deployment: Deployment,
-    /// The clients rest so many times longer. Two cores must suffice for all members and proxies.
+    /// A factor for the clients' pauses, because all members and proxies must run on two cores.
     pub(super) slowdown: u32,
 }
 
@@ -152,18 +154,19 @@ pub(super) struct Setup {
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) faults: Vec<Fault>,
-    /// Between two faults.
+    /// The pause between two faults.
     pub(super) stagger: Duration,
-    /// With all of them at once.
+    /// How long all faults are active together.
     pub(super) hold: Duration,
-    /// In sync afterwards. With None the next step meets a stream that is still recovering.
+    /// How long to run in sync afterwards. With `None`, the next step starts while the stream is
+    /// still recovering.
     pub(super) rest: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Switch,
-    /// The primary is killed first.
+    /// A failover: the primary is killed first.
     Promote,
 }
 
@@ -197,7 +200,8 @@ impl Schedule {
         Self::of(setup, ROUNDS, rng)
     }
 
-    /// The primary has one member: with TLS a proxy cannot tell its voters from the syncers.
+    /// The primary has one member, because with TLS a proxy cannot distinguish voters from
+    /// etcd-syncer.
     pub(super) fn draw_ordered(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let setup = Setup {
@@ -211,9 +215,10 @@ impl Schedule {
         Self::of(setup, ROUNDS / 2, rng)
     }
 
-    /// With proxies, TLS, auth and replaced members. Each fault that they allow is played.
+    /// Generates a schedule with proxies, TLS, auth and member replacement, including every fault
+    /// that its deployment allows.
     pub(super) fn draw_deployed(source: Source, seed: u64) -> Self {
-        // Independent of the setup that `draw` takes from the same seed.
+        // Invert the seed, so that these choices are independent of those in `draw`.
         let rng = &mut Rng::with_seed(!seed);
         let (plain, deployment) = (Self::draw(seed).setup, Deployment::draw(source, rng));
         let needs_endpoints = source == Source::Watch || deployment.primary_proxy.is_some();
@@ -230,7 +235,7 @@ impl Schedule {
             for fault in std::mem::take(&mut round.faults) {
                 round.add(deployment.adapt(fault, setup.primary_members > 1));
             }
-            // A replacement takes long, so it happens once.
+            // Member replacement is slow, so it happens only once.
             let mut more = deployment.faults(rng);
             more.retain(|fault| !matches!(fault, Fault::ReplaceMembers(..)) && rng.u8(..4) == 0);
             more.into_iter().for_each(|fault| round.add(fault));
@@ -296,7 +301,7 @@ impl Setup {
         }
     }
 
-    /// Leaves a backlog for the ending.
+    /// A final round that leaves a backlog for the switchover or failover.
     fn backlog(self, rng: &mut Rng) -> Round {
         let silence =
             |syncer| Fault::Link(Route::ToStandby(syncer), Direction::Out, Condition::Silent);

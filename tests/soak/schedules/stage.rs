@@ -1,4 +1,4 @@
-//! The clusters, syncers, proxies and clients of one schedule.
+//! Starts and owns the clusters, instances, proxies and clients of one fault schedule.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -24,27 +24,27 @@ use crate::harness::{
 use crate::judge::Clients;
 use crate::proxy::{Proxies, Route};
 
-/// For any recovery, on a busy machine.
+/// The timeout for any recovery, long enough for a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
-/// Each client rests so long after a request.
+/// The pause of each workload client after a request.
 const CLIENT_PAUSE: Duration = Duration::from_millis(90);
-/// The same for the judge's clients.
+/// The pause of each of the consistency checker's clients after a request.
 const JUDGE_PAUSE: Duration = Duration::from_millis(200);
-/// Entries that etcd 3.4 always keeps behind a snapshot.
+/// The number of log entries that etcd 3.4 always retains after a snapshot.
 const KEPT_BY_3_4: usize = 5_000;
 
 pub(super) struct Stage {
     clients: JoinSet<Result<Counters>>,
     pub(super) recorders: Clients,
     monitors: JoinSet<Result<()>>,
-    // Dropped in this order: processes before their disks.
+    // Field order is drop order: the instances must exit before their disks are unmounted.
     pub(super) syncers: Vec<Syncer>,
     pub(super) hosts: Vec<Host>,
     pub(super) primary: Cluster,
     pub(super) standby: Cluster,
     pub(super) proxies: Proxies,
     pub(super) fronts: HashMap<Side, Front>,
-    /// For the test's own clients, a URL that outlives the members of a cluster.
+    /// Stable URLs for the test's own clients, which survive member replacement.
     pub(super) client_urls: HashMap<Side, String>,
     pub(super) users: Users,
     pub(super) version: Version,
@@ -146,7 +146,8 @@ impl Stage {
         let source = Vec::from_iter(is_watch.then_some("--source=watch"));
         seed(&stage.primary, &mut stage.standby, &source).await?;
         if setup.cuts_log && !is_watch && version == Version::V3_4 && setup.primary_members == 1 {
-            // No round is long enough for a snapshot on 3.4, so the stream begins with one.
+            // No round is long enough to require a snapshot on etcd 3.4, so make the stream start
+            // with one.
             let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
             backlog.run(&stage.primary).await?;
         }
@@ -231,7 +232,7 @@ impl Stage {
         self.url_or_members(self.fronts.get(&side).map(|front| &front.url), side)
     }
 
-    /// For clients of the test that last the whole schedule.
+    /// The URLs for test clients that run throughout the schedule.
     fn lasting_urls(&self, side: Side) -> Vec<String> {
         self.url_or_members(self.client_urls.get(&side), side)
     }
@@ -259,7 +260,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Puts a proxy in front of a voter's peer URL. Syncers dial the URLs of the member list.
+    /// Puts a proxy in front of a voter and advertises it as the voter's peer URL, because
+    /// etcd-syncer connects to the URLs in the member list.
     pub(super) async fn advertise_proxy(&mut self, member: usize, url: &str) -> Result<String> {
         let route = self.setup.deployment.peer_route();
         let proxy = self.proxies.open(route, url).await?;
@@ -295,7 +297,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until the standby has the primary's revision of now, and a syncer says "in sync".
+    /// Waits until the standby has the primary's current revision, and an instance reports "in
+    /// sync".
     pub(super) async fn wait_in_sync(&mut self) -> Result<()> {
         let (primary, standby) = (self.primary.client().await?, self.standby.client().await?);
         let due = eventually("the primary answers", PATIENCE, async || {
@@ -324,7 +327,8 @@ impl Stage {
         .await
     }
 
-    /// Each new revision outside the checkpoint's merged range has the primary's events.
+    /// Checks that each new revision outside the checkpoint's merged range has the primary's
+    /// events.
     pub(super) async fn compare_histories(&mut self) -> Result<()> {
         if !self.setup.is_aligned {
             return self.primary_history.update(&self.primary).await;
@@ -360,14 +364,15 @@ impl Stage {
     }
 
     pub(super) async fn stop_tasks(&mut self) -> Result<()> {
-        // A frozen primary has refused the clients.
+        // Stop the clients before checking the tasks: the frozen primary has rejected their
+        // requests.
         self.clients.shutdown().await;
         self.check_tasks()?;
         self.monitors.shutdown().await;
         Ok(())
     }
 
-    /// Copies the logs of all processes to a folder that stays.
+    /// Copies the logs of all processes to a directory that is not deleted.
     pub(super) fn save_logs(&self) -> Result<PathBuf> {
         let prefix = format!("etcd-syncer-schedule-{}-", self.setup.seed);
         let folder = TempDir::with_prefix(prefix)?.keep();

@@ -1,4 +1,5 @@
-//! Changes the primary's users and roles at random, and compares the standby's with them.
+//! Changes the primary's users and roles at random during a fault schedule, and compares them with
+//! the standby's.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use super::stage::{PATIENCE, Stage};
 use crate::harness::{SYNCER, Source, Version, eventually};
 
 const CHANGES: usize = 24;
-/// Of users, of roles and of prefixes. Few, so that most changes find their user or role.
+/// The number of distinct users, roles and prefixes. It is small, so that most changes refer to an
+/// existing user or role.
 const NAMES: usize = 3;
 
 /// The primary's users and roles after the last change.
@@ -19,14 +21,14 @@ const NAMES: usize = 3;
 pub(super) struct Users {
     listed: Listed,
     passwords: BTreeMap<String, String>,
-    /// A revision after the last change; None once the standby was found equal.
+    /// A revision after the last change, or `None` once the standby has been found equal.
     unverified: Option<i64>,
 }
 
 /// The roles of each user, and the permissions of each role.
 type Listed = BTreeMap<String, Vec<String>>;
 
-/// Without the syncer's own user, which is not replicated, and which a promotion renames.
+/// Omits etcd-syncer's own user, which is not replicated and which a promotion renames.
 async fn list(client: &Client) -> Result<Listed> {
     let (mut auth, mut listed) = (client.auth_client(), Listed::new());
     for user in auth.user_list().await?.users() {
@@ -45,7 +47,7 @@ async fn list(client: &Client) -> Result<Listed> {
 }
 
 impl Users {
-    /// Makes the change that this seed draws. Safe to repeat after a lost response.
+    /// Makes the change that this seed determines. Safe to retry after a lost response.
     async fn change(&mut self, client: &Client, seed: u64) -> Result<(), Error> {
         let (mut auth, mut rng) = (client.auth_client(), Rng::with_seed(seed));
         let [user, role, prefix] =
@@ -92,7 +94,7 @@ impl Users {
     }
 }
 
-/// A user, role or permission may be missing, or exist already.
+/// Ignores the errors for a user, role or permission that is missing or already exists.
 fn accept<T>(result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Err(Error::GRpcStatus(status)) if status.code() == Code::FailedPrecondition => Ok(()),
@@ -119,10 +121,10 @@ impl Stage {
         .await
     }
 
-    /// For a standby that is in sync with a revision after the last change.
+    /// Compares the users. The standby must be in sync at a revision after the last change.
     pub(super) async fn compare_users(&mut self) -> Result<()> {
         if self.setup.deployment.source == Source::Watch {
-            // Its users are those of the last poll, and its passwords those of the last snapshot.
+            // The watch source gets users by polling, and passwords only from a snapshot.
             eventually("the users are polled", PATIENCE, async || {
                 self.ensure_same_users().await
             })
@@ -134,7 +136,7 @@ impl Stage {
         Ok(())
     }
 
-    /// For a standby that was opened at this revision.
+    /// Compares the users of a standby that was promoted at `revision`.
     pub(super) async fn compare_users_once_open(&self, revision: i64, is_lost: bool) -> Result<()> {
         // A failover may lose a change, and the watch source does not order it among revisions.
         let may_be_lost =

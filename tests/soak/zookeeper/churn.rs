@@ -1,6 +1,7 @@
-//! 10,000 providers that register and leave, and a consumer that sees every event in etcd.
+//! Simulates 10,000 Dubbo providers that register and leave in ZooKeeper, and a consumer that
+//! checks every event in etcd.
 //!
-//! No name is used twice, so a key may be deleted only after its provider has asked to leave.
+//! No name is reused, so a key may be deleted only after its provider has deregistered.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -17,9 +18,9 @@ use crate::harness::zookeeper::{Kind, Nodes, PATIENCE, ZooKeeper, create, delete
 
 const PROVIDERS: usize = 10_000;
 const SERVICES: usize = 100;
-/// One provider comes and one leaves: 500 changes a second.
+/// At this interval one provider registers and one leaves, which makes 500 changes per second.
 const PAIR_EVERY: Duration = Duration::from_millis(4);
-/// So many stay throughout.
+/// The number of providers that never leave.
 const STEADY: usize = 2_000;
 const MULTI: i32 = 14;
 
@@ -61,7 +62,8 @@ impl Churn {
         })
     }
 
-    /// Works until `until` is done, and waits for the consumer to see the result.
+    /// Generates churn until `until` completes, then waits until the consumer has seen the final
+    /// state.
     pub(super) async fn run(
         &mut self,
         etcd: Client,
@@ -153,7 +155,7 @@ impl Churn {
     }
 }
 
-/// Returns only for a violation. Resumes its watch after an outage of etcd.
+/// Returns only if it finds a violation. Resumes its watch after an etcd outage.
 async fn consume(etcd: Client, record: &RefCell<Record>) -> Result<()> {
     let (mut watches, mut next) = (etcd.watch_client().max_decoding_message_size(usize::MAX), 1);
     loop {

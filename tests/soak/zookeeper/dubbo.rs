@@ -1,4 +1,5 @@
-//! Dubbo's own libraries on both sides.
+//! An end-to-end test with Dubbo's own libraries: providers register in ZooKeeper, and a consumer
+//! discovers them in etcd.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,13 +18,14 @@ fn start(folder: &Path, name: &str, args: &[&str]) -> Result<Process> {
     let mut program = java(&format!("{}:.", jars("dubbo")?));
     program
         .current_dir(folder)
-        // Dubbo refuses to register a loopback address, but takes a name for one.
+        // Dubbo does not register a loopback address, but accepts a host name that resolves to one.
         .env("DUBBO_IP_TO_BIND", "provider.test")
         .args([
             "-Djdk.net.hosts.file=hosts",
             "-Ddubbo.network.interface.ignored=.*",
         ])
-        // Its cache of the registry lies there, and must not be shared.
+        // Dubbo caches the registry in the home directory, and the processes must not share that
+        // cache.
         .arg(format!("-Duser.home={name}"))
         .args(
             ["lang", "math"]

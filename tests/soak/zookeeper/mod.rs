@@ -1,4 +1,5 @@
-//! A Dubbo registry in ZooKeeper: under faults, against the clock, and with Dubbo's own clients.
+//! Soak tests of the ZooKeeper source with a Dubbo registry: faults, lag and the initial copy.
+//! `churn` generates the load, and `dubbo` tests with Dubbo's own clients.
 
 mod churn;
 mod dubbo;
@@ -19,7 +20,7 @@ fn setting(name: &str, default: u64) -> Result<u64> {
     Ok(given.map_or(Ok(default), |text| text.parse())?)
 }
 
-/// With fsync, as it is killed.
+/// Uses fsync, because the test kills this cluster.
 async fn durable_etcd() -> Result<Cluster> {
     Cluster::builder(Version::V3_6)
         .extra_args(["--auto-compaction-retention=3m"])
@@ -58,7 +59,7 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
         for second in 0..600 {
             clock.tick().await;
             match second {
-                // One after the other, so that a leader is among them.
+                // Kill each server in turn, so that one of them is the leader.
                 40 | 80 | 120 => drop(zookeeper.servers[second / 40 - 1].kill()?),
                 55 | 95 | 135 => zookeeper.respawn(second / 40 - 1)?,
                 200 => zookeeper
