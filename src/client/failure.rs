@@ -1,12 +1,12 @@
-//! Classifies a cluster's errors by their meaning for the request. Pure.
+//! Classifies etcd's errors by whether the request may have been applied. Pure.
 //!
-//! The question is always the same: can the write still have been applied, now or later? Only a
-//! refusal that etcd gives before proposing, or at apply, is a clear no.
+//! Callers use this to decide whether a retry is safe. Only an error that etcd returns before it
+//! proposes the request, or when it applies the request, proves that the write had no effect.
 //!
 //! # Source
-//! etcd `api/v3rpc/rpctypes/error.go` for the texts, which are matched because the gRPC codes do
-//! not tell these cases apart (`ResourceExhausted` is no space, too many requests and a message
-//! that is too large).
+//! etcd `api/v3rpc/rpctypes/error.go` for the messages. They are matched as text because gRPC codes
+//! are ambiguous: `ResourceExhausted` stands for no space, too many requests and a message that is
+//! too large.
 
 use std::error::Error as _;
 
@@ -16,45 +16,45 @@ use crate::etcd::session;
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Message, Side, ToMessage, message};
 
-/// Why a request did not succeed. The texts are those of a stream about its standby;
-/// [`Failure::reason`] gives the bare message, for any cluster.
+/// Why a request failed. The `Display` messages assume that the cluster is the standby;
+/// [`Failure::reason`] returns the bare message, for any cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// It was not applied and will not be; the standby may take it later.
+    /// The request was not applied and will not be. A retry may succeed.
     #[error("not applied: {0}")]
     NotApplied(String),
-    /// It may have been applied, or may be applied later.
+    /// The request may have been applied, or may still be applied later.
     #[error("no answer: {0}")]
     Unknown(String),
-    /// The standby is out of space. It may have been applied.
+    /// The standby is out of space. The request may have been applied nevertheless.
     #[error("{}", self.to_message())]
     NoSpace(String),
-    /// Not applied: the request is larger than the standby takes.
+    /// Not applied: the request exceeds the standby's size limit.
     #[error("the standby refuses the size of the request: {0}")]
     TooLarge(String),
-    /// Not applied: one list of the transaction is longer than the standby takes.
+    /// Not applied: a list in the transaction exceeds the standby's `--max-txn-ops`.
     #[error("the standby refuses the number of operations: {0}")]
     TooManyOps(String),
-    /// Not applied: the standby lacks a key or a lease that it should have.
+    /// Not applied: a key or lease that the standby should have is missing.
     #[error("{}", self.to_message())]
     Diverged(String),
     /// Not applied: the standby has no such lease.
     #[error("{}", self.to_message())]
     LeaseNotFound(String),
-    /// Not applied: the requested state already holds.
+    /// Not applied: the requested change was already made.
     #[error("done already: {0}")]
     Already(String),
-    /// Not applied, and never will be.
+    /// Not applied, and a retry would fail too.
     #[error("{}", self.to_message())]
     Refused(Message),
 }
 
 impl Failure {
-    /// Reads an error of the client library.
+    /// Classifies an error of the `etcd-client` library.
     #[must_use]
     pub fn of(error: &etcd_client::Error) -> Self {
         if let etcd_client::Error::GRpcStatus(status) = error {
-            // The message of a broken connection is only "transport error".
+            // A broken connection reports only "transport error", so append the root cause.
             let causes = std::iter::successors(status.source(), |&cause| cause.source());
             let (code, message) = (status.code(), status.message());
             return match causes.last().map(ToString::to_string) {
@@ -64,11 +64,11 @@ impl Failure {
                 Some(_) | None => Self::of_status(code, message),
             };
         }
-        // Every other error is about the connection, and does not tell whether etcd applied it.
+        // All other errors are connection errors, which leave the outcome of the request unknown.
         Self::Unknown(error.to_string())
     }
 
-    /// Reads a gRPC status.
+    /// Classifies a gRPC status by its message, or else by its code.
     #[must_use]
     pub fn of_status(code: Code, message: &str) -> Self {
         let text = message.to_owned();
@@ -98,7 +98,7 @@ impl Failure {
         }
     }
 
-    /// The bare message, which does not name the cluster.
+    /// The bare message, which does not mention the cluster.
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
@@ -114,7 +114,7 @@ impl Failure {
         }
     }
 
-    /// The same with the command that a refusal may suggest.
+    /// Like `reason`, but keeps the command that a rejection may suggest as the remedy.
     #[must_use]
     pub fn detail(&self) -> Message {
         if let Self::Refused(what) = self {
@@ -123,7 +123,7 @@ impl Failure {
         self.reason().into()
     }
 
-    /// True if the cluster asks for a login, or for another one.
+    /// True if the cluster requires a login or a new token.
     #[must_use]
     pub fn wants_login(&self) -> bool {
         session::LOGIN_TEXTS
@@ -131,13 +131,13 @@ impl Failure {
             .any(|text| self.reason().contains(text))
     }
 
-    /// True if the user is logged in, and lacks a right.
+    /// True if the user is authenticated but does not have the required permission.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         self.reason().contains("permission denied")
     }
 
-    /// Says which endpoint it was, where only one of several may be at fault.
+    /// Adds the endpoint to the message, for failures that may be specific to one endpoint.
     #[must_use]
     pub fn from_endpoint(self, endpoint: &str) -> Self {
         let host = endpoint.rsplit('/').next().unwrap_or(endpoint);
@@ -155,7 +155,7 @@ impl Failure {
         }
     }
 
-    /// True if another endpoint may do better.
+    /// True if a retry at another endpoint may succeed.
     #[must_use]
     pub fn suggests_another_endpoint(&self) -> bool {
         matches!(self, Self::NotApplied(_) | Self::Unknown(_))
@@ -191,7 +191,7 @@ impl ToMessage for Failure {
     }
 }
 
-/// For commands that end at the first one.
+/// For commands that exit on the first failure.
 impl From<Failure> for Fatal {
     fn from(failure: Failure) -> Self {
         if failure.suggests_another_endpoint() {
@@ -204,9 +204,9 @@ impl From<Failure> for Fatal {
 
 type Meaning = fn(String) -> Failure;
 
-/// Parts of etcd's error messages, and the failure that each stands for.
+/// Substrings of etcd's error messages, each with the failure that it indicates.
 const TEXTS: [(&str, Meaning); 22] = [
-    // For a user without a password this comes with no code.
+    // For a user without a password, etcd returns this message without a specific gRPC code.
     ("authentication failed", |text| {
         Failure::Refused(text.into())
     }),
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_connection_is_told_by_its_cause() {
+    fn broken_connection_reports_its_root_cause() {
         let mut status = tonic::Status::unknown("transport error");
         let cause = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         status.set_source(std::sync::Arc::new(cause));
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_has_its_meaning() {
+    fn etcd_errors_are_classified_by_message_and_code() {
         for (code, message, expected) in [
             (
                 Code::ResourceExhausted,

@@ -1,4 +1,5 @@
-//! Keys of a cluster, and who it is.
+//! Key-value requests (range, count, transaction), and the connectivity check that returns a
+//! cluster's id and revision.
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse, ResponseHeader, Txn, TxnResponse};
@@ -8,38 +9,39 @@ use crate::etcd::ids::ClusterId;
 use crate::etcd::range::KeyRange;
 use crate::exit::{Exit, Fatal};
 
-/// A cluster's description of itself.
+/// A cluster's id and revision, from the header of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
     pub cluster: ClusterId,
-    /// Its current revision.
     pub revision: i64,
 }
 
-/// A value as it is stored.
+/// A key's value and mod revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub value: Bytes,
-    /// The revision that wrote it.
     pub mod_revision: i64,
 }
 
 impl Cluster {
-    /// Asks who it is, linearizably, so an answer also shows that it has a quorum.
+    /// Reads the cluster's id and revision. The read is linearizable, so success also proves that
+    /// the cluster has a quorum.
     pub async fn about(&self) -> Result<About, Failure> {
         self.about_by(b"-").await
     }
 
-    /// The same by a read of this key, for a user who may not read all.
+    /// Like `about`, but reads `key`, for a user who has no permission to read all keys.
     pub async fn about_by(&self, key: &[u8]) -> Result<About, Failure> {
         let answer = self.get(key, GetOptions::new().with_count_only()).await?;
         about(answer.header())
     }
 
-    /// Goes to the first endpoint that answers, from the one in use on.
+    /// Tries each endpoint once, starting with the current one, and stays on the first that
+    /// responds.
     ///
     /// # Errors
-    /// Why the first one does not, if none does; at once if the cluster refuses us.
+    /// The first endpoint's failure if none responds. A rejection by the cluster is returned at
+    /// once.
     pub async fn reach(&self) -> Result<About, Failure> {
         let mut first = None;
         for _ in self.endpoints() {
@@ -50,7 +52,7 @@ impl Cluster {
             });
             match asked.await {
                 Ok(answer) => return about(answer.header()),
-                // The user of a primary may be limited to a prefix.
+                // The primary's user may have permissions for a prefix only.
                 Err(failure) if failure.is_denied() && self.role() == Role::PRIMARY => {
                     let status = self.status().await.map_err(|_| failure)?;
                     return about(status.header());
@@ -65,10 +67,10 @@ impl Cluster {
         Err(first.unwrap_or(Failure::Unknown("no endpoint".to_owned())))
     }
 
-    /// The same for a command that cannot do without.
+    /// Like `reach`, for a command that cannot continue without the cluster.
     ///
     /// # Errors
-    /// [`Fatal`] that tells an endpoint without an answer from a refusal.
+    /// [`Fatal`], with a message that distinguishes an unreachable cluster from a rejection.
     pub async fn connected(self) -> Result<Self, Fatal> {
         let name = self.role().name;
         let message = match Box::pin(self.reach()).await {
@@ -79,8 +81,9 @@ impl Cluster {
         Err(Fatal::new(Exit::Failed, message))
     }
 
-    /// Reads keys, as the options say. An answer for one key may have any size, one for several
-    /// 4 MiB: more is [`Failure::TooLarge`], and fewer keys will do.
+    /// Sends a range request. The response for a single key may have any size. A response for
+    /// several keys is limited to 4 MiB: beyond that the result is [`Failure::TooLarge`], and the
+    /// caller should request fewer keys.
     pub async fn get(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
         self.ask(|to| {
             let options = options.clone();
@@ -89,7 +92,7 @@ impl Cluster {
         .await
     }
 
-    /// The same where the answer is not bounded by the number of keys.
+    /// Like `get` without the 4 MiB limit, for a response that requesting fewer keys cannot shrink.
     pub async fn get_large(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Failure> {
         self.ask(|to| {
             let options = options.clone();
@@ -114,7 +117,7 @@ impl Cluster {
         }))
     }
 
-    /// Sends a transaction that may be applied twice.
+    /// Sends a transaction, with retries. The transaction must be safe to apply twice.
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Failure> {
         self.ask(|to| async move {
             let kv = to.client.kv_client();
@@ -124,7 +127,7 @@ impl Cluster {
         .await
     }
 
-    /// How many keys it has in these ranges, as the member says that answers.
+    /// Counts the keys in these ranges with serializable reads, so the count may be stale.
     pub async fn count(&self, ranges: &[KeyRange]) -> Result<u64, Failure> {
         let mut keys = 0;
         for range in ranges {
@@ -138,7 +141,7 @@ impl Cluster {
         Ok(keys)
     }
 
-    /// Its revision, and how many keys it has.
+    /// Returns the cluster's revision and its total number of keys.
     pub async fn size(&self) -> Result<(i64, i64), Fatal> {
         let everything = GetOptions::new().with_from_key().with_count_only();
         let answer = self.get(b"\0", everything).await;

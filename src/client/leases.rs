@@ -1,9 +1,10 @@
-//! Leases of a cluster, one or hundreds of thousands.
+//! Lease requests (grant, renew, revoke, time to live), run concurrently so that they scale to
+//! hundreds of thousands of leases.
 //!
 //! # Source
-//! etcd `server/etcdserver/api/v3rpc/lease.go`: for a lease that does not exist, a keep-alive is
-//! answered with TTL 0, and a question about its time to live with TTL -1. `v3_server.go`,
-//! `LeaseRenew`: a follower asks the leader for each, over a connection of its own.
+//! etcd `server/etcdserver/api/v3rpc/lease.go`: for a lease that does not exist, a keep-alive
+//! returns TTL 0 and `LeaseTimeToLive` returns TTL -1. `v3_server.go`, `LeaseRenew`: a follower
+//! forwards each renewal to the leader over a separate connection.
 
 use std::collections::BTreeMap;
 
@@ -19,35 +20,36 @@ use crate::etcd::pb::etcdpb;
 const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
-/// How many requests are under way at a time: more gain little, and etcd refuses 5,000.
+/// Maximum number of requests in flight. More gain little, and etcd rejects requests when 5,000 are
+/// pending.
 const AT_A_TIME: usize = 64;
-/// From so many on the leader is asked itself, and by several streams.
+/// From this many leases on, requests go directly to the leader, and renewals use several streams.
 const MANY: usize = 500;
 const STREAMS: usize = 8;
 
 const STREAM_ENDED: &str = "the end of the stream of keep-alives";
 
-/// A lease as its cluster has it.
+/// An existing lease, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Granted {
-    /// In seconds, as it was granted: not less than the cluster's minimum.
+    /// The granted TTL in seconds, which is at least the cluster's minimum TTL.
     pub ttl: i64,
     pub has_keys: bool,
 }
 
-/// The time that a lease has left.
+/// The remaining time to live of a lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Remaining {
     /// Rounded towards zero; negative for a lease that has expired and is not revoked yet.
     pub seconds: i64,
     pub granted: i64,
-    /// Of the responding member. A new leader resets the time of all leases.
+    /// The responding member's term. A new leader resets the remaining time of all leases.
     pub term: Term,
 }
 
 impl Cluster {
-    /// Grants leases with these TTLs in seconds, in this order. [`Failure::Already`] for one that
-    /// exists.
+    /// Grants leases with the given ids and TTLs in seconds. Returns one result per lease, in
+    /// order; [`Failure::Already`] for a lease that exists.
     pub async fn grant(&self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
         let all = |failure: &Failure| leases.iter().map(|_| Err(failure.clone())).collect();
         if leases.len() >= MANY {
@@ -68,7 +70,7 @@ impl Cluster {
         stream::iter(grants).buffered(AT_A_TIME).collect().await
     }
 
-    /// All leases that exist.
+    /// Lists the ids of all leases.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Failure> {
         let request = etcdpb::LeaseLeasesRequest {};
         let answer: PbLeaseLeasesResponse = self.ask_for(LEASES, &request).await?;
@@ -76,7 +78,8 @@ impl Cluster {
         Ok(leases.map(|lease| LeaseId(lease.id)).collect())
     }
 
-    /// Looks at leases; None for one that does not exist.
+    /// Looks up each lease's granted TTL and whether it has keys; None for a lease that does not
+    /// exist.
     pub async fn look_at_leases(
         &self,
         leases: &[LeaseId],
@@ -88,8 +91,8 @@ impl Cluster {
         answers.into_iter().collect()
     }
 
-    /// The granted TTL of each lease in seconds, None for one that does not exist. Needs no right
-    /// to the keys of the leases.
+    /// Returns each lease's granted TTL in seconds; None for a lease that does not exist. Needs no
+    /// permission for the attached keys.
     pub async fn granted_ttls(
         &self,
         leases: Vec<LeaseId>,
@@ -104,7 +107,8 @@ impl Cluster {
             .await
     }
 
-    /// The time left of each lease, None for one that does not exist. Needs no right to its keys.
+    /// Returns each lease's remaining time; None for a lease that does not exist. Needs no
+    /// permission for the attached keys.
     pub async fn remaining_ttls(
         &self,
         leases: &[LeaseId],
@@ -120,7 +124,7 @@ impl Cluster {
         stream::iter(asked).buffered(AT_A_TIME).try_collect().await
     }
 
-    /// The keys that are attached to a lease; none if it does not exist.
+    /// Returns the keys attached to a lease; empty if the lease does not exist.
     pub async fn keys_of_lease(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Failure> {
         let response = self.ask_about_lease(lease, true).await?;
         Ok(response.map(|response| response.keys).unwrap_or_default())
@@ -134,7 +138,7 @@ impl Cluster {
         }))
     }
 
-    /// The leader's view of a lease; None if it does not exist.
+    /// Sends `LeaseTimeToLive`, which the leader serves. None if the lease does not exist.
     pub(super) async fn ask_about_lease(
         &self,
         lease: LeaseId,
@@ -146,12 +150,12 @@ impl Cluster {
             Err(Failure::LeaseNotFound(_)) => return Ok(None),
             answer => answer?,
         };
-        // One that has run out exists until the leader has ended it.
+        // An expired lease has a negative TTL, but exists until the leader revokes it.
         let exists = answer.ttl >= 0 || answer.granted_ttl > 0;
         Ok(exists.then_some(answer))
     }
 
-    /// Renews leases; the TTL of each, None for one that does not exist.
+    /// Renews leases once. Returns each lease's TTL; None for a lease that does not exist.
     pub async fn renew(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
         if leases.len() < MANY {
             return self.renew_on_one(leases).await;
@@ -162,10 +166,10 @@ impl Cluster {
         Ok(renewed.await?.concat())
     }
 
-    /// Ends leases and deletes their keys.
+    /// Revokes leases, which deletes their keys. A lease that does not exist is not an error.
     ///
     /// # Errors
-    /// As [`Self::call`]; some may have ended.
+    /// As [`Self::call`]. Some of the leases may have been revoked.
     pub async fn revoke(&self, leases: &[LeaseId]) -> Result<(), Failure> {
         let ends = leases.iter().copied().map(|lease| async move {
             let asked = self.call(|to| async move {
@@ -196,7 +200,7 @@ impl Cluster {
         Ok(kept)
     }
 
-    /// Opens a stream of keep-alives with its first one; none if that lease is not there.
+    /// Opens a keep-alive stream by renewing this lease. None if the lease does not exist.
     async fn renew_first(
         &self,
         id: LeaseId,
@@ -204,11 +208,11 @@ impl Cluster {
         let opened = self.call(|to| async move {
             let mut client = to.client.lease_client();
             match client.keep_alive(id.0).await {
-                // The client library reads the first answer itself, and says this of TTL 0.
+                // `etcd-client` consumes the first response, and turns TTL 0 into this error.
                 Err(Error::LeaseKeepAliveError(what)) if what == "lease not found" => Ok(None),
                 Err(error) => Err(error),
                 Ok((mut keeper, mut answers)) => {
-                    // It keeps the TTL of that answer to itself, so ask once more.
+                    // `etcd-client` does not expose the first response's TTL, so renew again.
                     keeper.keep_alive().await?;
                     match answers.message().await?.map(|answer| answer.ttl()) {
                         Some(ttl) if ttl > 0 => Ok(Some((keeper, answers, ttl))),
@@ -252,7 +256,8 @@ impl Cluster {
             }
             Ok(kept)
         };
-        // A request that cannot be sent gets no response, so the reader decides the result.
+        // Send and receive concurrently. A request that cannot be sent gets no response, so the
+        // receiving side decides the result.
         futures_util::pin_mut!(asking, reading);
         match future::select(asking, reading).await {
             Either::Left((Ok(()), reading)) => reading.await,

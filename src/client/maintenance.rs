@@ -1,4 +1,5 @@
-//! Members, alarms and databases of a cluster.
+//! Administrative requests: status, alarms, membership changes, `HashKV` and a listing of all
+//! leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,25 +15,26 @@ use crate::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::exit::{Exit, Fatal};
 
-/// Requests under way at a time.
+/// Maximum number of requests in flight.
 const AT_A_TIME: usize = 64;
-/// A database of 8 GB takes a minute.
+/// Hashing a database of 8 GB takes about a minute.
 const DIGEST_PATIENCE: Duration = Duration::from_secs(600);
 
 impl Cluster {
-    /// The status of the member at the endpoint in use.
+    /// Returns the status of the member at the current endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Fatal> {
         let asked = self.ask(|to| async move { to.client.maintenance_client().status().await });
         let answer = asked.await;
         answer.map_err(|failure| self.fatal("ask for the status of", &failure))
     }
 
-    /// How far its log is committed.
+    /// Returns the commit index of the member at the current endpoint.
     pub async fn index(&self) -> Result<RaftIndex, Fatal> {
         Ok(RaftIndex(self.status().await?.raft_index()))
     }
 
-    /// Goes to the leader, if that is one of the endpoints: it answers about leases itself.
+    /// Switches to the leader's endpoint, if it is among the configured ones. The leader serves
+    /// lease requests without forwarding them.
     pub(super) async fn go_to_leader(&self) {
         if self.endpoints().len() < 2 {
             return;
@@ -50,18 +52,19 @@ impl Cluster {
         }
     }
 
-    /// The raised alarms: the member of each, and its name.
+    /// Lists the active alarms, each as a member id and an alarm type.
     pub async fn alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Fatal> {
         self.alarms_asked_as(MemberId(0)).await
     }
 
-    /// The same for a caller that retries.
+    /// Like `alarms`, but returns the `Failure`, for a caller that retries.
     pub async fn try_alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Failure> {
         self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None)
             .await
     }
 
-    /// The same, with an entry in the log that names this member.
+    /// Like `alarms`, with `member` in the request. etcd passes every alarm request through raft,
+    /// so this leaves a log entry that carries the member id.
     pub async fn alarms_asked_as(
         &self,
         member: MemberId,
@@ -70,7 +73,7 @@ impl Cluster {
         asked.map_err(|failure| self.fatal("list the alarms of", &failure))
     }
 
-    /// Raises or clears alarms of this member, one after the other.
+    /// Raises or disarms these alarms of `member`, in order.
     pub async fn set_alarms(
         &self,
         action: AlarmAction,
@@ -103,7 +106,7 @@ impl Cluster {
             .collect())
     }
 
-    /// Its members, ascending by id.
+    /// Lists the members, sorted by id.
     pub async fn member_list(&self) -> Result<Vec<Member>, Fatal> {
         let asked = self.ask(|to| async move { to.client.cluster_client().member_list().await });
         let listed = asked.await;
@@ -120,8 +123,9 @@ impl Cluster {
         Ok(members)
     }
 
-    /// Adds a learner with these peer URLs; its id, if the cluster says it. A lost answer is an
-    /// error, and the learner may be there.
+    /// Adds a learner with these peer URLs, and returns its id if the response has one. Not
+    /// retried: after a lost response the result is an error, although the learner may have been
+    /// added.
     pub async fn add_learner(&self, urls: &[String]) -> Result<Option<MemberId>, Fatal> {
         let asked = self.call(|to| async move {
             let mut client = to.client.cluster_client();
@@ -133,7 +137,7 @@ impl Cluster {
         Ok(added.member().map(|member| MemberId(member.id())))
     }
 
-    /// Removes a member, unless it is gone already.
+    /// Removes a member. Succeeds if the member does not exist.
     pub async fn remove_member(&self, member: MemberId) -> Result<(), Fatal> {
         let asked = self.call(|to| async move {
             let mut client = to.client.cluster_client();
@@ -146,16 +150,16 @@ impl Cluster {
         }
     }
 
-    /// Fails unless our user may change its members, or there is no auth. Only a user with role
-    /// root may list users.
+    /// Fails unless the user may change the membership, or auth is disabled. The check lists the
+    /// users, which requires role root too.
     pub async fn must_be_root(&self) -> Result<(), Fatal> {
         let asked = self.ask(|to| async move { to.client.auth_client().user_list().await });
         let listed = asked.await.map(drop);
         listed.map_err(|failure| self.fatal("list the users of", &failure))
     }
 
-    /// A digest of all keys with their history, as the member at the endpoint in use has them at a
-    /// revision. That member writes nothing meanwhile.
+    /// Runs `HashKV` on the member at the current endpoint: a hash of all keys and their history up
+    /// to `revision`. The member's writes are blocked meanwhile.
     pub async fn digest(&self, revision: i64) -> Result<HashKvResponse, Fatal> {
         let failed = |why: &str| {
             let name = self.role().name;
@@ -172,7 +176,8 @@ impl Cluster {
         answer.map_err(|error| failed(Failure::of(&error).reason()))
     }
 
-    /// Its leases, each with the result of `read` on its TTL in seconds and its keys.
+    /// Lists all leases, each with the result of calling `read` on its granted TTL in seconds and
+    /// its keys.
     pub async fn lease_table<T>(
         &self,
         read: impl Fn(i64, &[Vec<u8>]) -> T,
@@ -186,13 +191,13 @@ impl Cluster {
         });
         let answers: Vec<Result<Option<(LeaseId, T)>, Failure>> =
             stream::iter(asked).buffered(AT_A_TIME).collect().await;
-        // One that has ended meanwhile is left out.
+        // Skip leases that were revoked or expired since they were listed.
         let there = answers.into_iter().filter_map(Result::transpose);
         there.collect::<Result<_, _>>().map_err(failed)
     }
 }
 
-/// Reads `memberID:7 alarm:CORRUPT`, one of the errors in a member's status.
+/// Parses an alarm such as `memberID:7 alarm:CORRUPT` from the errors in a member's status.
 #[must_use]
 pub fn alarm_of(error: &str) -> Option<(MemberId, AlarmType)> {
     let field = |name| {

@@ -1,7 +1,8 @@
-//! The members of a cluster, each asked by itself.
+//! Queries each member of a cluster separately, for example to compare the primary's index and
+//! revision with the standby's.
 //!
-//! A login leaves an entry in the cluster's log, so there is one only where the cluster asks for
-//! it, and its token is kept.
+//! A login adds an entry to the cluster's raft log, so the client logs in only when the cluster
+//! requires it, and reuses the token.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use super::{Cluster, ClusterOptions, Failure, Role};
 use crate::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::session::AuthSession;
 
-/// A member's status, read twice in a row because its figures are not taken atomically.
+/// A member's status, read twice in a row because etcd does not sample its indexes and its revision
+/// atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     pub member: MemberId,
@@ -29,15 +31,15 @@ pub struct Figures {
     pub revision: Revision,
 }
 
-/// How long an answer may take.
+/// Timeout of a request to one member.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A client for each endpoint.
+/// One client per endpoint.
 #[derive(Debug)]
 pub struct Members(Vec<Cluster>);
 
 impl Members {
-    /// Asks these endpoints.
+    /// Creates clients that do not retry, and that work without a leader.
     #[must_use]
     pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {
         let each = endpoints.into_iter().map(|endpoint| {
@@ -57,7 +59,7 @@ impl Members {
         self.0.iter()
     }
 
-    /// The cluster of each endpoint that answers within this time.
+    /// Returns the cluster id of each endpoint that responds within `patience`.
     pub async fn clusters(&self, patience: Duration) -> Vec<(String, ClusterId)> {
         let asked = self.0.iter().map(|member| async move {
             let asked = tokio::time::timeout(patience, Box::pin(member.reading()));
@@ -67,11 +69,11 @@ impl Members {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Asks all endpoints at once; those that do not answer, or are of another cluster, are left
-    /// out.
+    /// Reads the status of all endpoints concurrently. Omits endpoints that do not respond or that
+    /// belong to another cluster.
     ///
     /// # Errors
-    /// If there is no reading, and a member has denied our user its status.
+    /// If no status could be read and a member responded with "permission denied".
     pub async fn read(&self, expected: ClusterId) -> Result<Vec<Reading>, Failure> {
         let asked = self.0.iter().map(|member| async move {
             let asked = tokio::time::timeout(PATIENCE, Box::pin(member.reading()));
@@ -85,7 +87,7 @@ impl Members {
                 Ok(Err(failure)) => tracing::debug!(endpoint, %failure, "ask the primary"),
                 Err(_) => tracing::debug!(endpoint, "the primary does not answer"),
             }
-            // Only a connection over which an answer came is used again.
+            // Reuse a connection only after a valid response.
             member.leave_endpoint();
             None
         });
@@ -97,8 +99,8 @@ impl Members {
         }
     }
 
-    /// The values of keys, all asked for at once, from the first endpoint that answers about all of
-    /// them; None for those that it does not have.
+    /// Reads the keys concurrently from the first endpoint that responds for all of them. A value
+    /// is None if the key does not exist, and all are None if no endpoint responds.
     pub async fn values(&self, keys: &[Bytes]) -> Vec<Option<Bytes>> {
         for member in &self.0 {
             let asked = keys.iter().map(|key| member.read(key));
@@ -114,24 +116,24 @@ impl Members {
         vec![None; keys.len()]
     }
 
-    /// The TTL in seconds that a lease was granted, as the first endpoint says that answers; none
-    /// if there is no such lease.
+    /// Returns a lease's granted TTL in seconds, from the first endpoint that responds; None if the
+    /// lease does not exist.
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
         let found = self.first(|member| async move { member.look_at_leases(&[lease]).await });
         Ok(found.await?.into_iter().flatten().next().map(|it| it.ttl))
     }
 
-    /// An index that no entry exceeds which was committed before the call.
+    /// Returns an upper bound for the index of every entry that was committed before the call.
     pub async fn committed(&self) -> Result<RaftIndex, Failure> {
         self.first(|member| async move {
-            // A linearizable read, since the member may lag.
+            // The member may lag. A linearizable read makes it catch up first.
             member.reach().await?;
             Ok(member.reading().await?.1.first.committed)
         })
         .await
     }
 
-    /// The answer of the first endpoint that gives one.
+    /// Tries the endpoints in order and returns the first response, or the last failure.
     async fn first<'a, T, F: Future<Output = Result<T, Failure>>>(
         &'a self,
         ask: impl Fn(&'a Cluster) -> F,

@@ -1,18 +1,21 @@
-//! An etcd cluster at its client URLs, the primary or the standby, for everything that speaks to
-//! one. IO.
+//! The etcd v3 client that replication and all commands use, for the primary and the standby. This
+//! file handles endpoints, login, timeouts and retries. The other files add requests to `Cluster`
+//! by topic (keys, leases, maintenance, snapshots, watches, versions), classify errors and query
+//! single members.
 //!
 //! ```text
-//! call   one attempt at the current endpoint, with a deadline, after a login if one is asked for
-//! ask    the same at the next endpoint, and the next, until the patience of the command ends
+//! call   one attempt at the current endpoint, with a timeout and a login if required
+//! ask    retries `call` at one endpoint after another, until the retry deadline
 //! ```
 //!
-//! One endpoint at a time: an ordered writer gains nothing from spreading its requests. Only
-//! idempotent requests go through `ask`. With credentials, a request that the cluster refuses for
-//! want of a token, or of a newer one, was not applied: it is sent once more after a login.
+//! The client uses one endpoint at a time, because a writer that must keep its order gains nothing
+//! from load balancing. Only idempotent requests may go through `ask`. A request that is rejected
+//! for a missing or stale token was not applied, so with credentials it is sent again after a
+//! login.
 //!
-//! No request here can stop a member, on any release. `AuthStatus` would: members of 3.5 and later
-//! put it into the log, and those of 3.4.0 to 3.4.30 end when they apply it. So
-//! [`Cluster::auth_status`] sends it only to a cluster whose members all run 3.5 or later.
+//! No request of this client can crash a member of any version. `AuthStatus` could: members of 3.5
+//! and later propose it to the raft log, and members of 3.4.0 to 3.4.30 crash when they apply it.
+//! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
 mod failure;
 mod keys;
@@ -45,15 +48,16 @@ use crate::etcd::session::{self, AuthSession, Connection, LoginOutcome};
 use crate::exit::{Exit, Fatal};
 use crate::text::{Command, Escape as _, Side, message};
 
-/// Above the 5 s of etcd's `--grpc-keepalive-min-time`, below which it closes the connection.
+/// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
+/// often.
 const PING_EVERY: Duration = Duration::from_secs(6);
 
-/// Which cluster it is.
+/// Whether a cluster is the primary or the standby, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Role {
-    /// As messages call it.
+    /// The cluster's name in messages.
     pub name: &'static str,
-    /// The prefix of its option names.
+    /// The prefix of the cluster's command-line options.
     pub options: &'static str,
     side: Side,
 }
@@ -70,40 +74,41 @@ impl Role {
         side: Side::Standby,
     };
 
-    /// The same options, and another name in messages.
+    /// Changes the name used in messages, and keeps the option prefix.
     #[must_use]
     pub const fn called(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
 }
 
-/// How to reach a cluster.
+/// Endpoints and timeouts of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     pub role: Role,
     /// Client URLs, used one at a time.
     pub endpoints: Vec<String>,
-    /// How long one request may take.
+    /// Timeout of a single attempt.
     pub timeout: Duration,
-    /// How long a question is repeated while the cluster does not answer.
+    /// How long an idempotent request is retried while the cluster does not respond.
     pub patience: Duration,
-    /// Whether a member without a leader is to refuse requests at once.
+    /// Sets gRPC's `hasleader` metadata, so that a member without a leader rejects requests at
+    /// once.
     pub needs_leader: bool,
 }
 
-/// A cluster at its client URLs. Nothing is connected before the first request.
+/// A client for one etcd cluster. Connects lazily, with the first request.
 pub struct Cluster {
     options: ClusterOptions,
     session: AuthSession,
     place: Mutex<Place>,
 }
 
-/// The endpoint in use.
+/// The current endpoint and its connection.
 #[derive(Default)]
 struct Place {
     endpoint: usize,
     connection: Option<Connection>,
-    /// Since when the cluster has agreed on no version.
+    /// When the cluster was first seen without an agreed cluster version.
     unsettled_since: Option<Instant>,
 }
 
@@ -116,7 +121,7 @@ impl std::fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Logs in for all that share `session`.
+    /// A login by this client is shared with all clones of `session`.
     #[must_use]
     pub fn new(options: ClusterOptions, session: AuthSession) -> Self {
         Self {
@@ -126,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// One member of it alone, which may have no quorum.
+    /// Returns a client for a single endpoint, which does not require the member to have a leader.
     #[must_use]
     pub fn member(&self, endpoint: &str) -> Self {
         let options = ClusterOptions {
@@ -137,7 +142,8 @@ impl Cluster {
         Self::new(options, self.session.clone())
     }
 
-    /// The same cluster and login, for a task whose requests must not delay ours.
+    /// Returns a client with the same login and a separate connection, for a task whose requests
+    /// must not delay this client's.
     #[must_use]
     pub fn another_connection(&self) -> Self {
         let another = Self::new(self.options.clone(), self.session.clone());
@@ -145,7 +151,7 @@ impl Cluster {
         another
     }
 
-    /// The same cluster as another user with the same password.
+    /// Returns a client that logs in as another user, with the same password.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
         let place = Place {
@@ -174,7 +180,7 @@ impl Cluster {
         &self.options.endpoints
     }
 
-    /// The endpoint in use.
+    /// The current endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &str {
         let endpoints = &self.options.endpoints;
@@ -183,13 +189,13 @@ impl Cluster {
             .map_or("no endpoint", String::as_str)
     }
 
-    /// Goes on at the next endpoint.
+    /// Drops the connection and switches to the next endpoint.
     pub fn leave_endpoint(&self) {
         let at = self.place().endpoint;
         self.leave(at);
     }
 
-    /// The same, unless another request has left this one already.
+    /// Switches away from `endpoint`, unless a concurrent request has already done so.
     fn leave(&self, endpoint: usize) {
         let mut place = self.place();
         if place.endpoint == endpoint {
@@ -198,7 +204,7 @@ impl Cluster {
         }
     }
 
-    /// Goes on at this endpoint, if it is one of ours.
+    /// Switches to `endpoint`, if it is among the configured ones.
     fn go_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
         if let Some(at) = endpoints.iter().position(|one| one == endpoint) {
@@ -211,14 +217,15 @@ impl Cluster {
     }
 
     fn place(&self) -> MutexGuard<'_, Place> {
-        // Its holders only assign fields.
+        // Poisoning is harmless: lock holders only assign fields.
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One attempt at a request, and one more after a login if the cluster asks for that.
+    /// Sends a request to the current endpoint. Repeats it once, after a login, if the cluster
+    /// rejects it for a missing or stale token.
     ///
     /// # Errors
-    /// [`Failure`] says whether it can have been applied.
+    /// [`Failure`] indicates whether the request may have been applied.
     pub async fn call<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
@@ -239,8 +246,8 @@ impl Cluster {
         self.attempt(Box::pin(request(connection))).await
     }
 
-    /// Repeats a read or another idempotent request at one endpoint after the other until the
-    /// patience ends.
+    /// Sends an idempotent request, and retries it at one endpoint after another until the retry
+    /// deadline.
     pub async fn ask<T, F>(&self, request: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
@@ -260,7 +267,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a message as it is to a path such as `/etcdserverpb.Auth/UserAdd`, once.
+    /// Sends a raw protobuf message to a gRPC path such as `/etcdserverpb.Auth/UserAdd`, without
+    /// retries.
     pub async fn send<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Failure>
     where
         Q: Message + Clone + Send + Sync + 'static,
@@ -269,7 +277,7 @@ impl Cluster {
         self.call(|to| sent(to, path, request.clone())).await
     }
 
-    /// The same with a message that may be sent twice.
+    /// Like `send`, with retries. The request must be idempotent.
     pub(crate) async fn ask_for<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Failure>
     where
         Q: Message + Clone + Send + Sync + 'static,
@@ -278,7 +286,8 @@ impl Cluster {
         self.ask(|to| sent(to, path, request.clone())).await
     }
 
-    /// One attempt on a connection that is shared with others of the same kind.
+    /// Awaits one request under the timeout and classifies its error, without login or retry. For
+    /// callers that send many requests over one connection.
     pub async fn attempt<T>(
         &self,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
@@ -300,7 +309,8 @@ impl Cluster {
         })
     }
 
-    /// A connection to the endpoint in use, with a login that is not about to run out.
+    /// Returns a connection to the current endpoint. Logs in first if the token was rejected or is
+    /// about to expire.
     pub async fn connection(&self) -> Result<Connection, Failure> {
         let connection = self.link().await?;
         if self.session.is_login_due() {
@@ -308,13 +318,13 @@ impl Cluster {
         } else if self.session.take_login_advice()
             && let Err(failure) = self.log_in(&connection).await
         {
-            // The request goes on with the old token, or as the user of our certificate.
+            // Send the request anyway, with the old token or as the client certificate's user.
             tracing::debug!(%failure, "cannot log in");
         }
         Ok(connection)
     }
 
-    /// The same without a login, which a member without a quorum does not give.
+    /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.
     pub async fn link(&self) -> Result<Connection, Failure> {
         let known = self.place().connection.clone();
         if let Some(connection) = known {
@@ -336,7 +346,7 @@ impl Cluster {
         connected.map_err(|error| Failure::NotApplied(self.told_by(&error.to_string())))
     }
 
-    /// Gets a new token.
+    /// Obtains a new token.
     pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Failure> {
         let log_in = async {
             let login = self.session.log_in(connection).await;
@@ -345,7 +355,7 @@ impl Cluster {
         match self.within(Box::pin(log_in)).await? {
             Ok(login) => Ok(login),
             Err(error) => Err(match Failure::of(&error) {
-                // The request itself was not sent.
+                // Only the login's outcome is unknown: the caller's request was not sent.
                 Failure::Unknown(what) | Failure::NotApplied(what) => {
                     Failure::NotApplied(self.told_by(&what))
                 }
@@ -360,7 +370,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for one request.
+    /// Applies the request timeout.
     async fn within<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
         let timeout = self.options.timeout;
         let answer = tokio::time::timeout(timeout, request).await;
@@ -393,7 +403,7 @@ impl Cluster {
 
     fn not_root(&self, what: &str) -> crate::text::Message {
         let named = self.session.credentials().map(|user| user.name.clone());
-        // On a standby, the user of our certificate may not exist yet.
+        // On a standby, the client certificate's user may not exist yet.
         let certified = self
             .session
             .certified()
@@ -423,7 +433,7 @@ impl Cluster {
         }
     }
 
-    /// The error that names the failed action and the cluster.
+    /// Builds the error "cannot `what` the primary" (or standby), with the reason for the failure.
     #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let (name, why) = (self.options.role.name, failure.detail());

@@ -1,12 +1,13 @@
-//! Which release all members of a cluster have.
+//! Detects whether all members of a cluster run etcd 3.5 or later, which password hashes and
+//! `AuthStatus` require.
 
 use std::time::{Duration, Instant};
 
 use super::{Cluster, Failure};
 use crate::etcd::pb::etcdpb;
 
-/// A cluster agrees on its version some 4 s after its start, and not while a member that it was
-/// made with has never come.
+/// How long to wait for a cluster version. A new cluster agrees on one about 4 s after it starts,
+/// but never does while one of its initial members has not joined.
 const UNSETTLED_MAX: Duration = Duration::from_secs(30);
 
 const DOWNGRADE: &str = "/etcdserverpb.Maintenance/Downgrade";
@@ -15,8 +16,8 @@ const DOWNGRADE_VALIDATE: i32 = 0;
 const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 
 impl Cluster {
-    /// Whether auth is enabled, and its revision; none unless all members are known to survive the
-    /// question.
+    /// Returns whether auth is enabled, and the auth revision. None unless all members are known to
+    /// run 3.5 or later, because the request crashes members of 3.4.0 to 3.4.30.
     pub async fn auth_status(&self) -> Result<Option<(bool, u64)>, Failure> {
         if self.takes_hashes().await != Ok(true) {
             return Ok(None);
@@ -27,10 +28,10 @@ impl Cluster {
         Ok(Some((status.enabled, status.auth_revision)))
     }
 
-    /// Whether the hash of a password can be set: whether all members run 3.5 or later.
+    /// True if a password can be set by its hash, which requires 3.5 or later on all members.
     ///
     /// # Errors
-    /// As [`Cluster::call`], and while the members have not agreed on a version.
+    /// As [`Cluster::call`], and while the members have not agreed on a cluster version.
     pub async fn takes_hashes(&self) -> Result<bool, Failure> {
         let asked = self.call(|mut to| async move { to.client.status().await });
         let version = asked.await?.version().to_owned();
@@ -44,13 +45,14 @@ impl Cluster {
         }
     }
 
-    /// A member of 3.4 drops hashes in silence, also out of entries that others propose. The
-    /// version of the cluster is that of its oldest member, and is told to any client that asks
-    /// whether it could go down by one.
+    /// Checks the cluster version, which is that of the oldest member. A 3.4 member silently drops
+    /// password hashes, even from entries that other members propose. Any client can find out the
+    /// cluster version by validating a downgrade: only the minor version just below it is a valid
+    /// target.
     ///
     /// # Source
     /// etcd `server/etcdserver/v3_server.go`, downgradeValidate; `server.go`, monitorVersions: a
-    /// new cluster has version 3.0 until all its members have told theirs, some 4 s later.
+    /// new cluster has version 3.0 until all members have reported their versions, about 4 s later.
     async fn is_at_least_3_5(&self, member_minor: u32) -> Result<bool, Failure> {
         if member_minor < 5 {
             return Ok(false);

@@ -1,7 +1,9 @@
-//! Downloads a member's database without blocking that member.
+//! Downloads a member's database, like `etcdctl snapshot save`, and aborts the transfer if it
+//! blocks the member.
 //!
-//! A member sends a snapshot from one read transaction. A defragmentation waits for its end, and
-//! blocks all reads and writes of the member meanwhile. So a download ends when reads stall.
+//! A member sends a snapshot from one read transaction. A defragmentation waits for that
+//! transaction, and blocks all of the member's reads and writes meanwhile. The download therefore
+//! probes the member with reads, and is aborted when they stall.
 //!
 //! # Source
 //! etcd `server/storage/backend/backend.go`: `Snapshot`, `defrag`.
@@ -17,7 +19,8 @@ use super::{Cluster, Failure};
 use crate::etcd::ids::MemberId;
 use crate::exit::{Exit, Fatal};
 
-/// How long the next part of a snapshot may take; the first comes once a backend has committed.
+/// Timeout for each chunk of a snapshot. The first chunk arrives only after the member's backend
+/// has committed.
 const PART_PATIENCE: Duration = Duration::from_secs(60);
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 const STALLED_AFTER: Duration = Duration::from_secs(4);
@@ -31,7 +34,7 @@ pub struct Stalled;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// Another attempt would be refused, too.
+    /// A retry would be rejected too.
     #[error("{0}")]
     Refused(String),
     #[error(
@@ -58,10 +61,10 @@ impl From<Failure> for SnapshotError {
 }
 
 impl Cluster {
-    /// Saves a snapshot of its database to a file; how many bytes that has.
+    /// Saves a snapshot of the database to `file`, and returns its size in bytes.
     ///
     /// # Errors
-    /// [`Fatal`]; the file may hold a part of it.
+    /// [`Fatal`]. The file may contain part of the snapshot.
     pub async fn save(&self, file: File) -> Result<u64, Fatal> {
         Box::pin(self.download(file, u64::MAX))
             .await
@@ -71,7 +74,7 @@ impl Cluster {
             })
     }
 
-    /// The same for a caller that tells the failures apart.
+    /// Like `save`, with a size limit and an error that the caller can match on.
     pub async fn download(&self, file: File, bytes_max: u64) -> Result<u64, SnapshotError> {
         let opened = self.ask(|to| async move { to.client.maintenance_client().snapshot().await });
         let parts = Box::pin(opened).await?;
@@ -89,16 +92,17 @@ impl Cluster {
         }
     }
 
-    /// Reads from the database of the member at the endpoint in use, which needs no quorum. Returns
-    /// that member; none if the read fails in time, since the member is not blocked then.
+    /// Checks that the member at the current endpoint serves reads, with a serializable read, which
+    /// needs no quorum. Returns the member's id, or None if the read fails before the timeout,
+    /// since the member is not blocked then.
     ///
-    /// The connection is new: the response must not queue behind a snapshot, and a load balancer
-    /// leads to each member in turn.
+    /// Each probe opens a new connection, so that the response does not queue behind a snapshot,
+    /// and so that probes through a load balancer reach each member in turn.
     pub async fn probe(&self) -> Result<Option<MemberId>, Stalled> {
         let member = self.member(self.endpoint());
         let reading = async {
             let connection = member.connection().await?;
-            // grpc-proxy would serve a repeated key from its cache.
+            // Use a random key: grpc-proxy would serve a repeated key from its cache.
             let key = format!("-{:x}", fastrand::u64(..));
             let options = GetOptions::new().with_serializable().with_count_only();
             let read = connection.client.kv_client().get(key, Some(options)).await;
@@ -132,7 +136,7 @@ async fn receive(
         if bytes.saturating_add(part.remaining_bytes()) > bytes_max {
             return Err(SnapshotError::TooLarge(bytes_max));
         }
-        // Not deferred, so that no write is pending when a failed download's file is reused.
+        // Write synchronously, so that no write is pending when a failed download's file is reused.
         file.write_all(part.blob())?;
     }
     Ok(bytes)

@@ -1,4 +1,4 @@
-//! Waits that have a deadline and log their reason.
+//! Retries with backoff until a deadline, and periodic log messages for operations that take long.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 use crate::etcd::backoff::Backoff;
 
-/// The reason for a wait is first logged after this time, and then at the next interval.
+/// The reason for a wait is first logged after this delay, and then repeated at the interval below.
 const FIRST_WORD: Duration = Duration::from_secs(3);
 const NEXT_WORD: Duration = Duration::from_secs(10);
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
-/// Attempts at something until a deadline.
+/// Paces the attempts of a retry loop until a deadline.
 #[derive(Debug)]
 pub struct Wait {
     began: Instant,
@@ -24,7 +24,7 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// For so long from now on.
+    /// The deadline is `patience` from now.
     #[must_use]
     pub fn new(patience: Duration) -> Self {
         Self {
@@ -35,8 +35,8 @@ impl Wait {
         }
     }
 
-    /// Waits before the next attempt; false, at once, if the deadline comes before it. `what` names
-    /// the awaited event, and `why` is the last attempt's error.
+    /// Sleeps before the next attempt. Returns false at once if the sleep would pass the deadline.
+    /// For the log, `what` describes the awaited event and `why` is the last attempt's error.
     pub async fn again(&mut self, what: &str, why: &(dyn Display + Sync)) -> bool {
         let wait = self.backoff.next_wait();
         let passed = self.began.elapsed();
@@ -53,7 +53,7 @@ impl Wait {
     }
 }
 
-/// Does something that may take long, and says so while it does.
+/// Awaits `work`, and logs a warning at intervals while it is still running.
 pub async fn aloud<T>(what: &str, work: impl Future<Output = T>) -> T {
     let began = Instant::now();
     let mut word = tokio::time::interval_at(began + FIRST_WORD, NEXT_WORD);
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn attempts_end_with_the_patience() {
+    async fn retries_stop_at_the_deadline() {
         let mut wait = Wait::new(Duration::from_secs(5));
         let began = Instant::now();
         let mut attempts = 1;

@@ -1,4 +1,5 @@
-//! One watch of a range, on the endpoint in use.
+//! A watch on one key range at the current endpoint. The watch does not reconnect: after an error
+//! the caller opens a new one.
 
 use bytes::Bytes;
 use etcd_client::proto::{PbKeyValue, PbWatchResponse};
@@ -9,20 +10,21 @@ use crate::etcd::ids::Revision;
 use crate::etcd::pb::storagepb::KeyValue;
 use crate::etcd::range::KeyRange;
 
-/// Dropping it ends the watch.
+/// An open watch stream. Dropping it cancels the watch.
 pub struct Watch(WatchStream);
 
 pub enum Watched {
-    /// Whole revisions, in order. A deletion has version 0.
+    /// The events of whole revisions, in order. A deletion has version 0.
     Events(Vec<KeyValue>),
-    /// The answer to [`Watch::request_progress`].
+    /// The response to [`Watch::request_progress`].
     Progress(Revision),
     /// The member has compacted revisions that the watch had not delivered.
     Compacted(Revision),
 }
 
 impl Cluster {
-    /// Watches from a revision on, or from now on. Also returns the member's revision then.
+    /// Opens a watch that starts at revision `from`, or now if that is None. Also returns the
+    /// member's revision when the watch was created.
     pub async fn watch(
         &self,
         range: &KeyRange,
@@ -47,7 +49,7 @@ impl Cluster {
 }
 
 impl Watch {
-    /// Has no deadline. Cancel safe.
+    /// Waits for the next response, without a timeout. Cancel safe.
     pub async fn receive(&mut self) -> Result<Watched, Failure> {
         let response = self
             .0
@@ -82,7 +84,7 @@ impl Watch {
     }
 }
 
-/// A key as the database stores it.
+/// Converts a key-value of the client API to the type in which the database stores it.
 #[must_use]
 pub fn record(kv: PbKeyValue) -> KeyValue {
     KeyValue {

@@ -1,4 +1,5 @@
-//! Waiting times between attempts: doubling, bounded, with jitter. Pure but for the jitter.
+//! Exponential backoff with an upper bound and jitter, for all retry loops. The jitter is random;
+//! there is no IO.
 
 use std::time::Duration;
 
@@ -19,14 +20,15 @@ impl Backoff {
         }
     }
 
-    /// The next waiting time: between half and the whole of the current step.
+    /// Returns the next delay, between half of the current step and the full step, and doubles the
+    /// step.
     pub fn next_wait(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.longest);
         step.mul_f64(0.5 + fastrand::f64() / 2.0)
     }
 
-    /// An attempt succeeded: begin with short waits again.
+    /// Returns to the shortest delay. Call after a successful attempt.
     pub fn reset(&mut self) {
         self.next = self.first;
     }

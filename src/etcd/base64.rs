@@ -1,11 +1,12 @@
-//! Base64 as etcd reads and writes it. Pure.
+//! Base64 with the rules of Go's decoder, which etcd uses for password hashes in auth requests.
+//! Pure.
 
 use base64::alphabet::STANDARD;
 use base64::engine::{Engine as _, GeneralPurpose, GeneralPurposeConfig};
 
-/// Accepts exactly the same input as the primary, which refuses a request that it cannot decode:
-/// the standard alphabet with padding, line ends anywhere, and any value of the last letter's
-/// unused bits.
+/// Accepts exactly the input that etcd accepts, since the primary rejects a request that it cannot
+/// decode: the standard alphabet with padding, line breaks anywhere, and any value in the unused
+/// bits of the last character.
 ///
 /// # Source
 /// Go `encoding/base64`, `StdEncoding.DecodeString`.
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_base64_is_read() {
+    fn valid_base64_is_decoded() {
         let rows: [(&str, &[u8]); 8] = [
             ("", b""),
             ("aA==", b"h"),
@@ -47,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_is_refused() {
+    fn invalid_base64_is_rejected() {
         for text in [
             "a",
             "aA",

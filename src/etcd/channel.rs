@@ -1,4 +1,5 @@
-//! A channel for gRPC to one endpoint, with or without TLS. IO.
+//! A gRPC channel to one endpoint, with or without TLS. It uses etcd-syncer's own TLS streams in
+//! place of tonic's, and reports their diagnosis when a connection fails.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +17,6 @@ use tower::service_fn;
 
 use crate::tls::{ConnectionError, Refusal, Stream, Target, Tls};
 
-/// Timeouts of a channel.
 #[derive(Clone, Copy, Debug)]
 pub struct ChannelTimeouts {
     pub connect: Duration,
@@ -24,14 +24,14 @@ pub struct ChannelTimeouts {
     pub ping: Option<Duration>,
 }
 
-/// Connects with the first request, and again when it has to.
+/// A channel that connects with the first request, and reconnects as needed.
 #[derive(Clone)]
 pub(super) struct ToEndpoint {
     channel: Channel,
     latest: Latest,
 }
 
-/// Why the server refused the latest connection. tonic reports only that it is closed.
+/// Why the server rejected the most recent connection. tonic reports only that it was closed.
 #[derive(Clone, Default)]
 struct Latest(Arc<Mutex<Refusal>>);
 
@@ -48,7 +48,7 @@ impl ToEndpoint {
             endpoint = endpoint
                 .http2_keep_alive_interval(ping)
                 .keep_alive_timeout(ping)
-                // etcd closes a connection that pings without a request.
+                // etcd closes a connection that sends pings while it has no active request.
                 .keep_alive_while_idle(false);
         }
         let latest = Latest::default();

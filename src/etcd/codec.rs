@@ -1,5 +1,5 @@
-//! Protobuf for gRPC with buffers that start small. tonic's 8 KiB in each direction are a large
-//! share of the cost of a small request.
+//! A protobuf codec for raw gRPC calls whose buffers start small. Allocating tonic's default of 8
+//! KiB in each direction is a large share of the cost of a small request.
 
 use std::marker::PhantomData;
 

@@ -1,4 +1,5 @@
-//! Adds this deployment's connection options to commands, so that they can be pasted. Pure.
+//! Adds this deployment's connection options to the etcdctl and etcd-syncer commands that messages
+//! suggest, so that an operator can paste them. Pure.
 
 use std::path::PathBuf;
 
@@ -7,21 +8,22 @@ use super::member::Member;
 use super::version::Version;
 use crate::text::{Command, Message, Side, Target, ToMessage, message};
 
-/// The configured way to reach a cluster.
+/// The configured connection options of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
     /// Client URLs.
     pub endpoints: Vec<String>,
-    /// Options and their values, as etcdctl names them.
+    /// File options: each option's name in etcdctl, and its path.
     pub files: Vec<(&'static str, PathBuf)>,
     pub skips_verify: bool,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
-    /// Whole options that only etcd-syncer has.
+    /// Options that only etcd-syncer has, each complete with its name and value.
     pub more: Vec<String>,
 }
 
-/// Everything that a [`Target`] stands for. A side without endpoints is unknown.
+/// The options that any [`Target`] of a command may need. A cluster without endpoints is not
+/// configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connections {
     pub standby: Reached,
@@ -34,7 +36,7 @@ pub struct Connections {
 }
 
 impl Reached {
-    /// The command that adds the learner of a stream.
+    /// The command that adds a stream's learner to the primary.
     #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> Command {
         let add = Command::etcdctl(Side::Primary, "member add")
@@ -43,14 +45,15 @@ impl Reached {
         self.connect(add.option("peer-urls", urls))
     }
 
-    /// The steps that replace a learner by a new one.
+    /// The commands that remove a learner and add it again.
     #[must_use]
     pub fn add_again(&self, id: MemberId, stream: &str, urls: &str) -> Message {
         let remove = self.connect(Command::etcdctl(Side::Primary, "member remove").arg(id));
         message![remove, ", then ", self.add_learner(stream, urls)]
     }
 
-    /// The steps after which a learner has exactly these URLs.
+    /// The commands that set a learner's peer URLs to `urls`: `member update` where the etcd
+    /// version makes that safe, otherwise a removal and a new learner.
     #[must_use]
     pub fn set_urls(
         &self,
@@ -66,7 +69,7 @@ impl Reached {
         message![self.connect(update.option("peer-urls", urls))]
     }
 
-    /// The steps after which a learner has these URLs beside its own.
+    /// The commands that add `urls` to a learner's existing peer URLs.
     #[must_use]
     pub fn add_urls(
         &self,
@@ -83,14 +86,15 @@ impl Reached {
         message![steps, ", and start the replica again that the removal ends"]
     }
 
-    /// Points etcdctl at this cluster. It logs in as root: our own user may lack the role for
-    /// members, users and, from etcd 3.7 on, alarms.
+    /// Adds this cluster's options to an etcdctl command. If a user is configured, the command logs
+    /// in as root: etcd-syncer's user may not be permitted to manage members, users and, since etcd
+    /// 3.7, alarms.
     #[must_use]
     pub fn connect(&self, etcdctl: Command) -> Command {
         self.connect_as(Some("root"), etcdctl)
     }
 
-    /// The same as another user, or without a login.
+    /// Like `connect`, but logs in as `user`, or not at all if that is None.
     #[must_use]
     pub fn connect_as(&self, user: Option<&str>, etcdctl: Command) -> Command {
         let mut options = self.options("");
@@ -99,7 +103,7 @@ impl Reached {
         etcdctl.connected(options)
     }
 
-    /// The options of etcd-syncer that follow those for endpoints and TLS.
+    /// etcd-syncer's login options and other options that follow those for endpoints and TLS.
     fn login(&self, side: &str) -> Vec<String> {
         let user = self.user.iter().map(|user| format!("--{side}user={user}"));
         let file = self.password_file.iter();
@@ -107,7 +111,7 @@ impl Reached {
         user.chain(file).chain(self.more.iter().cloned()).collect()
     }
 
-    /// Unknown endpoints become a placeholder.
+    /// The options for endpoints and TLS. A placeholder stands in for unknown endpoints.
     fn options(&self, side: &str) -> Vec<String> {
         let endpoints = match self.endpoints.is_empty() {
             true => "URL".to_owned(),
@@ -124,7 +128,7 @@ impl Reached {
 }
 
 impl Connections {
-    /// The message, with connection options in each of its commands.
+    /// Adds connection options to each command in the message.
     #[must_use]
     pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
         let message = message.to_message();
@@ -170,7 +174,8 @@ impl Connections {
     }
 }
 
-/// Other releases make a voter of a learner whose URLs are changed.
+/// True if `member update` keeps a learner a learner. Other etcd versions turn it into a voter when
+/// its URLs change.
 fn updates_learners(release: Version) -> bool {
     match release.line() {
         (3, 5) => release.patch >= 31,

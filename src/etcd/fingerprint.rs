@@ -1,7 +1,8 @@
-//! Identifies a raft entry by its content.
+//! Identifies a raft entry by its content, so that the checkpoint's entry can be recognized in the
+//! primary's log.
 
-/// The length and the checksum of an entry's data. etcd numbers its requests, so no two entries are
-/// alike but those without data.
+/// The length and CRC-32C of an entry's data. etcd gives each request a unique id, so only entries
+/// without data have the same content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint(pub u64);
 
@@ -17,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_bit_or_byte_more_makes_another_one() {
+    fn different_data_has_different_fingerprints() {
         let all = [&b""[..], b"\0", b"\0\0", b"\x01"].map(Fingerprint::of);
         for (at, one) in all.iter().enumerate() {
             assert!(all[at + 1..].iter().all(|other| other != one), "{one:?}");

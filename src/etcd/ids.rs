@@ -1,4 +1,4 @@
-//! Newtypes for ids and positions, so that they cannot be mixed up.
+//! Newtypes for raft indexes, terms, revisions and ids, so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -21,33 +21,33 @@ macro_rules! number {
 }
 
 number!(
-    /// Position of an entry in the primary's raft log; the first entry has index 1, 0 is "none".
+    /// The position of an entry in the primary's raft log. The first entry has index 1; 0 means
+    /// none.
     RaftIndex(u64),
     "{}"
 );
 number!(
-    /// Term of a raft leader; 0 is "none".
+    /// A raft term; 0 means none.
     Term(u64),
     "{}"
 );
 number!(
-    /// Revision of an etcd keyspace; an empty one is at revision 1.
+    /// A revision of an etcd keyspace. An empty keyspace is at revision 1.
     Revision(i64),
     "{}"
 );
 number!(
-    /// A lease. Any number but 0, which is "no lease"; shown as etcd's tools show it, in
-    /// hexadecimal.
+    /// A lease id; 0 means no lease. Displayed in hexadecimal, as in etcd's tools.
     LeaseId(i64),
     "{:x}"
 );
 number!(
-    /// A member of an etcd cluster, shown as etcd shows it: hexadecimal, no leading zeros.
+    /// A member id. Displayed as in etcd: hexadecimal, without leading zeros.
     MemberId(u64),
     "{:x}"
 );
 number!(
-    /// An etcd cluster, shown as etcd shows it: hexadecimal, no leading zeros.
+    /// A cluster id. Displayed as in etcd: hexadecimal, without leading zeros.
     ClusterId(u64),
     "{:x}"
 );
@@ -58,7 +58,7 @@ impl RaftIndex {
         Self(self.0 + 1)
     }
 
-    /// How many entries lie in `self + 1 ..= other`; 0 if `other` is not ahead.
+    /// The number of entries in `self + 1 ..= other`; 0 if `other` is not ahead.
     #[must_use]
     pub fn distance_to(self, other: Self) -> u64 {
         other.0.saturating_sub(self.0)
@@ -80,7 +80,8 @@ impl ClusterId {
     }
 }
 
-/// Serialises an id as etcdctl prints it: a JSON number may lose its last digits.
+/// Serializes an id as the string that etcdctl prints, because JSON readers may round a 64-bit
+/// number.
 pub fn as_text<S: serde::Serializer>(
     id: &impl fmt::Display,
     serializer: S,
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identities_are_hexadecimal_without_leading_zeros() {
+    fn ids_are_hexadecimal_without_leading_zeros() {
         let id = MemberId(0x0535_bc51_9408_92e3);
         assert_eq!(id.to_string(), "535bc51940892e3");
         assert_eq!(MemberId::parse_hex("535bc51940892e3"), Some(id));
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_never_runs_backwards() {
+    fn distance_to_an_earlier_index_is_zero() {
         assert_eq!(RaftIndex(3).distance_to(RaftIndex(10)), 7);
         assert_eq!(RaftIndex(10).distance_to(RaftIndex(3)), 0);
     }

@@ -1,4 +1,5 @@
-//! A member of an etcd cluster, in the JSON of member lists, conf changes and databases. Pure.
+//! A member of an etcd cluster, with the JSON encoding used in member lists, conf changes and
+//! databases. Pure.
 //!
 //! # Source
 //! etcd 3.7.1 `server/etcdserver/api/membership/member.go`.
@@ -13,10 +14,10 @@ pub struct Member {
     pub id: MemberId,
     #[serde(rename = "peerURLs", default, deserialize_with = "list")]
     pub peer_urls: Vec<String>,
-    /// Empty until the member has started, and always for learners like us.
+    /// Empty until the member has started. Always empty for etcd-syncer's learner.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Empty as long as the name is.
+    /// Empty while `name` is empty.
     #[serde(rename = "clientURLs", default, deserialize_with = "list")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub client_urls: Vec<String>,
@@ -26,7 +27,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether this is one of its peer URLs, in any spelling.
+    /// True if `url` is one of the member's peer URLs, compared in canonical form.
     #[must_use]
     pub fn has_peer_url(&self, url: &str) -> bool {
         let url = canonical(url);
@@ -34,7 +35,7 @@ impl Member {
     }
 }
 
-/// A list that may also be written as null.
+/// Deserializes a list that may be `null`, as Go encodes a nil slice.
 pub(crate) fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_written_as_they_were_read_and_keep_all_64_bits() {
+    fn member_json_round_trips_with_64_bit_ids() {
         let read = r#"[{"id":18446744073709551615,"peerURLs":["http://a:1"],"isLearner":true},
             {"clientURLs":["http://b:2"],"id":3253638346498665230,"name":"m1","peerURLs":null}]"#;
         let members: Vec<Member> = serde_json::from_str(read).unwrap();

@@ -1,4 +1,6 @@
-//! The basics of talking to etcd: ids, releases, key ranges, messages, WAL files and connections.
+//! etcd's basic types and formats, used throughout the crate: ids, versions, members, key ranges
+//! and paging, protobuf messages and their validation, WAL files, gRPC channels and auth tokens.
+//! Also small helpers for backoff, base64, secrets and the commands that messages suggest.
 
 pub mod backoff;
 pub mod base64;

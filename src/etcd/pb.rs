@@ -1,7 +1,8 @@
-//! The message types generated from `proto/`, and how those that hold values or secrets are shown.
+//! The protobuf types generated from `proto/`, and `Debug` implementations that redact values and
+//! secrets.
 //!
-//! A `Debug` of a put, a compare, a log entry or a password request never prints the value, the
-//! payload, the password or the hash: it prints lengths.
+//! The `Debug` output of a put, a comparison, a log entry or a password request never contains the
+//! value, payload, password or hash, at most its length.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! Counts in messages. Pure.
+//! Formats a count with its noun in singular or plural, for messages. Pure.
 
 use std::fmt::Display;
 
-/// A number and its noun: "1 key", "2 keys", "3 entries".
+/// For example "1 key", "2 keys", "3 entries".
 pub fn counted(number: impl Display, noun: &str) -> String {
     let number = number.to_string();
     match noun.strip_suffix("ry") {

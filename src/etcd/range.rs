@@ -1,4 +1,5 @@
-//! Ranges of keys, with etcd's rules for how a request writes them down. Pure.
+//! Key ranges, and their conversion from and to the `key` and `range_end` fields of etcd's
+//! requests. Pure.
 
 use crate::text::Escape as _;
 use std::ops::Bound;
@@ -12,16 +13,16 @@ use bytes::Bytes;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct KeyRange {
     start: Bytes,
-    /// None: every key from `start` on.
+    /// None if the range is unbounded.
     end: Option<Bytes>,
 }
 
 impl KeyRange {
-    /// The range that `key` and `range_end` of a request stand for; None if no key can be in it.
+    /// The range that a request's `key` and `range_end` specify; None if it is empty.
     ///
     /// # Source
-    /// etcd `mvcc/kvstore_txn.go`: no range end is the one key, a range end of one zero byte is
-    /// every key from `key` on, any other is exclusive.
+    /// etcd `mvcc/kvstore_txn.go`: an empty range end selects the single key, a single zero byte
+    /// selects all keys from `key` on, and any other range end is exclusive.
     #[must_use]
     pub fn of_request(key: &Bytes, range_end: &Bytes) -> Option<Self> {
         if range_end.is_empty() {
@@ -56,7 +57,7 @@ impl KeyRange {
         Self { start, end: None }
     }
 
-    /// Every key that begins with `prefix`, which is not empty.
+    /// Every key that starts with `prefix`, which must not be empty.
     #[must_use]
     pub fn prefix(prefix: &Bytes) -> Self {
         let mut end = prefix.to_vec();
@@ -77,13 +78,13 @@ impl KeyRange {
         &self.start
     }
 
-    /// The first key after the range; None if it has no end.
+    /// The exclusive end; None if the range is unbounded.
     #[must_use]
     pub fn end(&self) -> Option<&Bytes> {
         self.end.as_ref()
     }
 
-    /// The one key of the range, if it holds exactly one.
+    /// The key, if the range contains exactly one.
     #[must_use]
     pub fn as_single(&self) -> Option<&Bytes> {
         let end = self.end.as_ref()?;
@@ -93,14 +94,15 @@ impl KeyRange {
         one.then_some(&self.start)
     }
 
-    /// Its keys that come after `key`; None if there can be none.
+    /// The part of the range after `key`; None if that part is empty.
     #[must_use]
     pub fn after(&self, key: &Bytes) -> Option<Self> {
         self.intersection(&Self::from(successor(key)))
     }
 
-    /// The part that a page of keys covers, and the rest, if any. `last` is the page's last key if
-    /// more follow. Keys that are added after it are seen with the next page.
+    /// Splits the range into the part that a page of keys covers, and the rest, if any. `last` is
+    /// the page's last key if more keys follow. Keys that are later added after `last` fall into
+    /// the rest.
     #[must_use]
     pub fn split_after(&self, last: Option<&Bytes>) -> (Self, Option<Self>) {
         let Some(rest) = last.and_then(|last| self.after(last)) else {
@@ -138,7 +140,7 @@ impl KeyRange {
         })
     }
 
-    /// The parts of this range that are not in `hole`: none, one or two, ascending.
+    /// The parts of this range outside `hole`: at most two, in ascending order.
     #[must_use]
     pub fn without(&self, hole: &Self) -> Vec<Self> {
         if !self.overlaps(hole) {
@@ -157,7 +159,7 @@ impl KeyRange {
         parts
     }
 
-    /// The smallest range that holds both.
+    /// The smallest range that contains both ranges.
     #[must_use]
     pub fn hull(&self, other: &Self) -> Self {
         let end = match (&self.end, &other.end) {
@@ -170,7 +172,7 @@ impl KeyRange {
         }
     }
 
-    /// The two ends as a map's `range` takes them.
+    /// The bounds in the form that `BTreeMap::range` accepts.
     #[must_use]
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = self
@@ -180,7 +182,8 @@ impl KeyRange {
         (Bound::Included(self.start.as_ref()), end)
     }
 
-    /// `range_end` as a request writes it: empty for a single key, one zero byte for no end.
+    /// The `range_end` field of a request: empty for a single key, one zero byte for an unbounded
+    /// range.
     #[must_use]
     pub fn request_end(&self) -> Bytes {
         if self.as_single().is_some() {
@@ -214,7 +217,7 @@ impl std::fmt::Debug for KeyRange {
     }
 }
 
-/// The key right after `key`.
+/// The smallest key that is greater than `key`.
 fn successor(key: &Bytes) -> Bytes {
     [key.as_ref(), &[0]].concat().into()
 }
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_name_ranges_in_three_ways() {
+    fn range_end_selects_one_key_an_open_or_a_bounded_range() {
         let key = Bytes::from_static(b"k");
         let single = KeyRange::of_request(&key, &Bytes::new()).unwrap();
         assert_eq!(single.as_single(), Some(&key));
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_where_its_last_byte_can_still_grow() {
+    fn prefix_end_increments_the_last_byte_below_0xff() {
         assert_eq!(
             KeyRange::prefix(&Bytes::from_static(b"a/")),
             range("a/", "a0")
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_a_hole_leaves_what_is_outside() {
+    fn subtracting_a_range_leaves_the_parts_outside_it() {
         let all = KeyRange::from(Bytes::from_static(b"a"));
         assert_eq!(
             all.without(&range("c", "d")),
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_ranges_share_is_a_range() {
+    fn intersection_is_the_common_part_of_two_ranges() {
         let from = KeyRange::from("b".into());
         assert_eq!(range("a", "c").intersection(&from), Some(range("b", "c")));
         assert_eq!(from.intersection(&range("a", "c")), Some(range("b", "c")));

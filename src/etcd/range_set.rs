@@ -1,4 +1,4 @@
-//! A set of keys, kept as disjoint ranges. Pure.
+//! A set of keys stored as disjoint ranges, such as the keys that a batch deletes. Pure.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use crate::etcd::range::KeyRange;
 
-/// Keys, as ranges that do not overlap. Ranges that only touch stay apart.
+/// Overlapping ranges are merged on insertion. Ranges that are only adjacent are kept separate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeSet {
-    /// By start.
+    /// Keyed by the start of each range.
     ranges: BTreeMap<Bytes, KeyRange>,
 }
 
@@ -65,12 +65,12 @@ impl RangeSet {
         !self.overlapping(range).is_empty()
     }
 
-    /// The ranges, ascending.
+    /// The ranges, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = &KeyRange> {
         self.ranges.values()
     }
 
-    /// The ranges that share a key with `range`, ascending.
+    /// The ranges that overlap `range`, in ascending order.
     fn overlapping(&self, range: &KeyRange) -> Vec<KeyRange> {
         let start = range.start().as_ref();
         let below = (Bound::Unbounded, Bound::Excluded(start));
@@ -111,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn holds_what_was_inserted_and_not_removed(
+        fn contains_the_keys_that_were_inserted_and_not_removed(
             steps in prop::collection::vec((any::<bool>(), any_range()), 0..12),
         ) {
             let mut set = RangeSet::default();

@@ -1,8 +1,8 @@
-//! Finds unknown fields in etcd's messages. Pure.
+//! Detects unknown protobuf fields in raft messages and log entries. Pure.
 //!
-//! Generated types silently drop an unknown field, and a field of a newer etcd may change a
-//! message's effect. So messages are checked here before decoding, against tables generated from
-//! `proto/`.
+//! Generated types silently drop unknown fields, but a field added by a newer etcd may change the
+//! effect of a message. Messages are therefore checked before decoding, against tables generated
+//! from `proto/`.
 
 use super::wire::{Wire, WireFields, WireFlaw};
 
@@ -10,7 +10,7 @@ use super::wire::{Wire, WireFields, WireFlaw};
 #[derive(Debug)]
 pub(crate) struct Schema(&'static [Field]);
 
-/// Number, name and form.
+/// A field's number, name and type.
 type Field = (u64, &'static str, Form);
 
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ enum Form {
     Number,
     /// The decoder would truncate a larger value.
     Uint32,
-    /// Packed, or one by one.
+    /// A repeated number, packed or not.
     Numbers,
     Bytes,
     /// Must be UTF-8, which etcd checks only since 3.7.
@@ -26,19 +26,20 @@ enum Form {
     Message(&'static Schema),
 }
 
-/// Parts of a request that decoding drops. Any client can send them, and members log them.
+/// What was stripped from a request before decoding. Any client can send such parts, and members
+/// copy them into the raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeftOut {
-    /// Fields that no known release has, and which mean nothing there.
+    /// Fields that no known etcd version defines, and that those versions ignore.
     pub fields: bool,
-    /// Text that is not UTF-8, such as a name that nothing in the standby can have.
+    /// Strings that are not UTF-8, such as a name that cannot exist in the standby.
     pub text: bool,
 }
 
 /// Why a message cannot be decoded without loss. Never quotes its content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
-    /// `path` names the fields that lead there.
+    /// `path` is the dotted path of the enclosing message.
     #[error("unknown field {number} in {path}")]
     UnknownField { path: String, number: u64 },
     #[error("field {number} in {path} has another type than it should")]
@@ -49,23 +50,24 @@ pub enum SchemaError {
     TooDeep,
 }
 
-/// Maximum nesting; each level of a Txn counts twice. etcd accepts 129 levels unless
-/// `--max-txn-ops` is raised. Recursing this deep must fit a thread's stack.
+/// Maximum nesting depth; each level of a Txn counts twice. etcd accepts 129 levels unless
+/// `--max-txn-ops` is raised. Recursion to this depth must fit a thread's stack.
 pub(crate) const DEPTH_MAX: usize = 300;
 
 include!(concat!(env!("OUT_DIR"), "/schema.rs"));
 
 impl Schema {
-    /// Checks every field of a shallow message, called `name` in findings. Damage anywhere takes
-    /// precedence over an unknown field, since it is no sign of a newer release.
+    /// Checks every field of a message, which errors call `name`. There is no depth limit, so the
+    /// schema must be shallow. Malformed data anywhere takes precedence over an unknown field,
+    /// because it does not indicate a newer etcd version.
     pub(crate) fn check(&self, name: &str, bytes: &[u8]) -> Result<(), SchemaError> {
         let mut walk = Walk::of(name);
         walk.check(self, bytes)?;
         walk.unknown.map_or(Ok(()), Err)
     }
 
-    /// Strips the parts of a request that members ignore; None if there are none. Fails on damage
-    /// and on an unknown top-level field, which no client can cause.
+    /// Returns the request without the parts that members ignore, or None if it has none. Fails on
+    /// malformed data, and on an unknown top-level field, which no client can cause.
     pub(crate) fn sift(
         &self,
         name: &str,
@@ -136,7 +138,7 @@ impl<'a> Walk<'a> {
                     Some(Vec::new())
                 }
                 Ok(Some(_)) => None,
-                // Members cannot read that either.
+                // Members cannot decode a truncated message either.
                 Err(
                     damage @ SchemaError::Malformed {
                         flaw: WireFlaw::Truncated,
@@ -194,7 +196,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// A message as a field of another.
+/// Encodes `message` as the length-delimited field `number`.
 fn delimited(number: u64, message: &[u8]) -> Vec<u8> {
     let mut field = Vec::with_capacity(message.len() + 16);
     prost::encoding::encode_varint(number << 3 | 2, &mut field);

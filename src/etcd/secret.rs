@@ -1,4 +1,4 @@
-//! Bytes that must never be shown. Pure.
+//! A wrapper that keeps passwords and password hashes out of logs and `Debug` output. Pure.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ impl fmt::Debug for Secret {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub name: String,
-    /// UTF-8.
+    /// Valid UTF-8.
     pub password: Secret,
 }
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn debug_output_hides_the_secret() {
         let secret = Secret::new("hunter2");
         assert_eq!(format!("{secret:?} {secret:#?}"), "[secret] [secret]");
         assert_eq!(secret.expose().as_ref(), b"hunter2");

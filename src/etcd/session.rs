@@ -1,17 +1,19 @@
-//! A connection to one endpoint of an etcd cluster, and the token that its requests carry. IO.
+//! Authentication to an etcd cluster: logs in, tracks the token's age, and adds the token to each
+//! request. The cluster client builds its connections on this.
 //!
 //! ```text
-//! Session (user, token) --connect--> Connection (client of the library, raw calls)
-//!                       --log in--> a new token, on every connection of the session
+//! Session (user, token) --connect--> Connection (etcd-client's client, raw gRPC calls)
+//!                       --log in--> a new token, shared by all connections of the session
 //! ```
 //!
-//! `etcd-client` hides its token, and cannot send every request that etcd accepts. So the token is
-//! added here, below the library, and the missing requests are sent raw. A token is valid on every
-//! member, so it outlives a connection.
+//! `etcd-client` does not expose its token, and cannot send every request that etcd accepts. The
+//! token is therefore added in a layer below the library, and the missing requests are sent as raw
+//! gRPC calls. A token is valid on every member, so it outlives a connection.
 //!
 //! # Source
-//! etcd `server/auth/simple_token.go`: a simple token lives for `--auth-token-ttl`, counted on each
-//! member from its last use there. `server/auth/jwt.go`: a JWT from when it was made.
+//! etcd `server/auth/simple_token.go`: a simple token expires `--auth-token-ttl` after its last
+//! use, separately on each member. `server/auth/jwt.go`: a JWT expires a fixed time after it was
+//! issued.
 
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,15 +38,17 @@ use crate::tls::Tls;
 /// Half of etcd's default token TTL.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 
-/// A request with a token that was given up after this long may have waited for the token's raft
-/// index, which a restored cluster does not reach for a long time.
+/// A request that is cancelled after this long may have been blocked by its token. etcd waits until
+/// it has applied the raft index in a simple token, and a restored cluster may not reach that index
+/// for a long time.
 const TOKEN_SUSPECT_AFTER: Duration = Duration::from_millis(1_500);
-/// A member that hangs looks the same, and each login costs the cluster a bcrypt hash.
+/// Limits logins for a suspect token: an unresponsive member has the same symptom, and each login
+/// costs the cluster a bcrypt hash.
 const SUSPECT_LOGIN_EVERY: Duration = Duration::from_secs(10);
-/// The largest response that is read: etcd takes no request above 512 MiB, so no value is larger.
+/// The largest accepted response. etcd accepts no request above 512 MiB, so no value is larger.
 pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 
-/// Our login to one cluster. Clones share one token.
+/// The credentials and the token for one cluster. Clones share the token.
 #[derive(Clone, Debug)]
 pub struct AuthSession {
     credentials: Option<Credentials>,
@@ -55,15 +59,15 @@ pub struct AuthSession {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginOutcome {
-    /// There is a new token.
+    /// The login succeeded.
     Done,
-    /// The cluster does not check requests, and there is no token.
+    /// Auth is disabled in the cluster, so there is no token.
     AuthIsOff,
 }
 
 #[derive(Clone)]
 pub struct Connection {
-    /// The library's client, which is large.
+    /// The `etcd-client` client, boxed because it is large.
     pub client: Box<Client>,
     channel: WithToken,
     leader_required: bool,
@@ -80,8 +84,9 @@ impl AuthSession {
         }
     }
 
-    /// `tls` is used for `https://` endpoints. With a certificate etcd never asks for a token, so a
-    /// password is tried before the first request.
+    /// Sets the TLS configuration for `https://` endpoints. etcd never requires a token from a
+    /// client with a certificate, so if there is a password too, a login is attempted before the
+    /// first request.
     #[must_use]
     pub fn over(self, tls: Option<Tls>) -> Self {
         let session = Self { tls, ..self };
@@ -90,7 +95,7 @@ impl AuthSession {
         session
     }
 
-    /// With a second password, for a cluster that refuses the first one.
+    /// Sets a fallback password, which is tried if the cluster rejects the first one.
     #[must_use]
     pub fn or_password(self, second_password: Option<Secret>) -> Self {
         Self {
@@ -99,8 +104,9 @@ impl AuthSession {
         }
     }
 
-    /// Another user with the same password, over the same TLS. It logs in before its first request:
-    /// otherwise etcd would take it for the user of our certificate.
+    /// Returns a session for another user, with the same password and TLS configuration. It logs in
+    /// before its first request, because etcd would otherwise attribute the request to the client
+    /// certificate's user.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
         let credentials = self.credentials.clone().map(|ours| Credentials {
@@ -125,7 +131,7 @@ impl AuthSession {
         self.tls.as_ref()
     }
 
-    /// The user that our certificate logs in.
+    /// The client certificate's common name, which etcd uses as the user name.
     #[must_use]
     pub fn certified(&self) -> Option<String> {
         self.tls.as_ref().and_then(Tls::common_name)
@@ -137,7 +143,8 @@ impl AuthSession {
         self.token.held().text.is_some()
     }
 
-    /// The user that the cluster takes our requests for: a token comes before a certificate.
+    /// The user to whom the cluster attributes requests. A token takes precedence over a
+    /// certificate.
     #[must_use]
     pub fn user(&self) -> Option<String> {
         match &self.credentials {
@@ -146,7 +153,7 @@ impl AuthSession {
         }
     }
 
-    /// A connection to `endpoint`, made with the first request.
+    /// Returns a connection to `endpoint`, which is established lazily with the first request.
     pub async fn connect(
         &self,
         endpoint: &str,
@@ -167,24 +174,25 @@ impl AuthSession {
         })
     }
 
-    /// Notes that the cluster did not take our token, or asked for one.
+    /// Records that the cluster rejected the token, or required one.
     pub fn note_refused(&self) {
         self.token.held().is_refused = true;
     }
 
-    /// True if the cluster asked for a token and none was taken since.
+    /// True if the cluster has required a new token since the last login, and there is a user to
+    /// log in as.
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.token.held().is_refused && self.is_somebody()
     }
 
-    /// True if there is a user to log in, with a password or by our certificate.
+    /// True if a user is configured, by password or by client certificate.
     #[must_use]
     pub fn is_somebody(&self) -> bool {
         self.credentials.is_some() || self.certified().is_some()
     }
 
-    /// True if the token was refused or is about to expire.
+    /// True if the token was rejected or is about to expire.
     #[must_use]
     pub fn is_login_due(&self) -> bool {
         let held = self.token.held();
@@ -195,14 +203,14 @@ impl AuthSession {
         (held.is_refused || is_old) && self.is_somebody()
     }
 
-    /// True, once, if a login may help although the cluster has not asked for one. The request
-    /// is worth sending even if that login fails, as without a quorum.
+    /// True, once, if a login may help although the cluster has not required one. The caller should
+    /// send its request even if that login fails, as it does without a quorum.
     #[must_use]
     pub fn take_login_advice(&self) -> bool {
         std::mem::take(&mut self.token.held().is_login_advised)
     }
 
-    /// True if requests are made as the certificate's user, although there is a password.
+    /// True if requests run as the client certificate's user although a password is configured.
     #[must_use]
     pub fn has_unused_password(&self) -> bool {
         self.credentials.is_some() && self.token.held().text.is_none() && self.certified().is_some()
@@ -212,8 +220,8 @@ impl AuthSession {
         *self.token.held() = TokenState::default();
     }
 
-    /// Gets a new token, or keeps the old one on failure. A certificate needs none, and logs in
-    /// with the next request.
+    /// Obtains a new token, and keeps the old one on failure. With only a client certificate there
+    /// is nothing to send: the certificate authenticates the next request.
     pub async fn log_in(&self, connection: &Connection) -> Result<LoginOutcome, Status> {
         let Some(credentials) = &self.credentials else {
             if self.is_somebody() {
@@ -269,10 +277,10 @@ fn is_auth_off(status: &Status) -> bool {
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
-/// The errors that ask for a new token.
+/// The error messages that call for a new token.
 ///
 /// # Source
-/// etcd `api/v3rpc/rpctypes/error.go`; the third is that of releases before 3.4.19 and 3.5.2.
+/// etcd `api/v3rpc/rpctypes/error.go`. The third is returned by versions before 3.4.19 and 3.5.2.
 pub const LOGIN_TEXTS: [&str; 4] = [
     "invalid auth token",
     "revision of auth store is old",
@@ -281,7 +289,7 @@ pub const LOGIN_TEXTS: [&str; 4] = [
 ];
 
 impl Connection {
-    /// Sends one request to `path`, such as `/etcdserverpb.Auth/UserAdd`, as it is.
+    /// Sends one raw protobuf request to a gRPC path such as `/etcdserverpb.Auth/UserAdd`.
     pub async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
     where
         Q: prost::Message + Send + Sync + 'static,
@@ -319,7 +327,7 @@ struct TokenState {
     fresh_at: Option<Instant>,
     is_refused: bool,
     is_login_advised: bool,
-    /// When the token was obtained, or last suspected.
+    /// When the token was obtained, or last suspected of blocking a request.
     trusted_since: Option<Instant>,
 }
 
@@ -330,7 +338,8 @@ impl TokenState {
         text.set_sensitive(true);
         Ok(Self {
             text: Some(text),
-            // A simple token is a word, a dot and a number; each use renews it.
+            // A JWT has two dots. A simple token is a word, a dot and a number, and each use renews
+            // it.
             is_renewed_by_use: token.matches('.').count() < 2,
             fresh_at: Some(Instant::now()),
             trusted_since: Some(Instant::now()),
@@ -341,11 +350,12 @@ impl TokenState {
 
 impl Token {
     fn held(&self) -> MutexGuard<'_, TokenState> {
-        // Holders only assign fields, so poisoning is harmless.
+        // Poisoning is harmless: lock holders only assign fields.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The header of a request that goes out now.
+    /// Returns the header for a request that is sent now, and records that this renews a simple
+    /// token.
     fn header(&self) -> Option<HeaderValue> {
         let mut held = self.held();
         if held.is_renewed_by_use && held.text.is_some() {
@@ -361,7 +371,7 @@ impl std::fmt::Debug for Token {
     }
 }
 
-/// A channel whose requests carry the token.
+/// A channel that adds the token to every request except a login.
 #[derive(Clone)]
 struct WithToken {
     channel: ToEndpoint,
@@ -396,7 +406,8 @@ impl Service<Request<Body>> for WithToken {
     }
 }
 
-/// A request with a token. If it is given up after a long wait, the token is suspected.
+/// Tracks a request that carries a token. If the request is cancelled after a long wait, the token
+/// may have blocked it, so a new login is advised.
 struct Pending {
     token: Token,
     sent: Option<Instant>,
@@ -441,7 +452,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_token_is_renewed_before_etcd_forgets_it() {
+    async fn login_is_due_before_the_token_expires() {
         let (simple, jwt) = (session("abcdefgh.12"), session("head.body.sign"));
         for _ in 0..3 {
             tokio::time::advance(TOKEN_AGE_MAX).await;
@@ -459,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_token_is_renewed_and_shown_nowhere() {
+    fn rejected_token_triggers_a_login_and_is_never_printed() {
         let session = session("abcdefgh.12");
         assert!(!session.is_login_due());
         session.note_refused();

@@ -1,8 +1,8 @@
-//! One spelling for each URL of a member. etcd stores them as they were typed. Pure.
+//! Normalizes member URLs for comparison, since etcd stores them as they were typed. Pure.
 
 use std::net::Ipv6Addr;
 
-/// Scheme and host in lower case, an IPv6 address in its short form, and no slash at the end.
+/// Lowercases the scheme and host, shortens an IPv6 address, and removes trailing slashes.
 #[must_use]
 pub fn canonical(url: &str) -> String {
     let url = url.trim();
@@ -12,7 +12,7 @@ pub fn canonical(url: &str) -> String {
     let rest = rest.trim_end_matches('/');
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let authority = match authority.strip_prefix('[') {
-        // The name of a zone is case-sensitive.
+        // An IPv6 zone name is case-sensitive.
         Some(address) => short_ipv6(address).unwrap_or_else(|| authority.to_owned()),
         None => authority.to_ascii_lowercase(),
     };

@@ -1,21 +1,21 @@
-//! Release numbers of etcd. Pure.
+//! Parses, compares and formats etcd version numbers. Pure.
 
 use std::fmt;
 
-/// A release of etcd. Shown as `major.minor.patch`, which is always valid semantic versioning: a
-/// member that reads anything else in our stream answer ends its process.
+/// An etcd version. Displayed as `major.minor.patch`, which is always a valid semantic version: a
+/// member crashes if the learner's response to a raft stream request has any other version string.
 ///
 /// # Source
 /// etcd 3.7.1 `server/etcdserver/api/rafthttp/util.go` serverVersion (uncaught panic).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
     pub major: u32,
-    /// Releases of one `major.minor` speak the same peer protocol.
+    /// Versions with the same `major.minor` use the same peer protocol.
     pub minor: u32,
-    /// Patch releases can change the effect of an entry.
+    /// Patch versions can differ in how they apply an entry.
     pub patch: u32,
-    /// False for a preview of the release, which comes before it. A preview speaks the protocol of
-    /// its release, but nothing is known of how it applies entries.
+    /// False for a pre-release, which sorts before the final version. A pre-release uses the final
+    /// version's protocol, but its rules for applying entries are unknown.
     is_final: bool,
 }
 
@@ -30,7 +30,7 @@ impl Version {
         }
     }
 
-    /// Parses `3.5.33`, or a preview such as `3.7.0-rc.1`. Ignores a `+build` suffix.
+    /// Parses `3.5.33`, or a pre-release such as `3.7.0-rc.1`. Ignores a `+build` suffix.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let release = text.split_once('+').map_or(text, |(release, _)| release);
@@ -54,7 +54,8 @@ impl Version {
         !self.is_final
     }
 
-    /// Earlier versions answer a watch's progress request ahead of its events.
+    /// True if a watch's progress response is sent after all earlier events. Older versions may
+    /// send it ahead of them.
     #[must_use]
     pub fn orders_progress(self) -> bool {
         self >= Self::new(3, 5, 8) || (self.line() == (3, 4) && self.patch >= 25)
@@ -103,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn previews_come_before_their_release() {
+    fn prereleases_sort_before_the_final_version() {
         for text in ["3.7.0-rc.1", "3.7.0-rc.1+g1", "3.7.0-alpha.0"] {
             let preview = Version::parse(text).expect("is a version");
             assert!(preview.is_preview());
             assert!(preview < Version::new(3, 7, 0) && preview > Version::new(3, 6, 99));
             assert_eq!(preview.line(), (3, 7));
-            // Every member must be able to parse the version we claim.
+            // Every member must be able to parse the version that the learner announces.
             assert_eq!(preview.to_string(), "3.7.0");
         }
         assert!(!Version::new(3, 7, 0).is_preview());
@@ -117,13 +118,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_is_read_back(major: u32, minor: u32, patch: u32) {
+        fn display_and_parse_round_trip(major: u32, minor: u32, patch: u32) {
             let version = Version::new(major, minor, patch);
             prop_assert_eq!(Version::parse(&version.to_string()), Some(version));
         }
 
         #[test]
-        fn any_text_is_safe(text in ".*") {
+        fn parsing_arbitrary_text_does_not_panic(text in ".*") {
             if let Some(version) = Version::parse(&text) {
                 prop_assert!(Version::parse(&version.to_string()).is_some());
             }

@@ -1,14 +1,15 @@
-//! Reads the fields of a protobuf message one by one, without knowing the message. Pure.
+//! Iterates over the fields of a protobuf message without a schema, for code that validates
+//! messages or must not copy their values. Pure.
 //!
-//! Groups are not read: no message of etcd has any.
+//! Protobuf groups are not supported: etcd's messages have none.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wire<'a> {
     /// A number, an enum or a bool.
     Varint(u64),
-    /// Text, bytes or a message.
+    /// A string, bytes, a nested message or packed numbers.
     Delimited(&'a [u8]),
-    /// Four or eight bytes, which no known field has.
+    /// A fixed-width value of four or eight bytes, which no known field uses.
     Fixed,
 }
 
@@ -59,7 +60,7 @@ impl<'a> WireFields<'a> {
         Ok(Some((number, wire)))
     }
 
-    /// Reads `bytes` as packed numbers.
+    /// Checks that `bytes` is a valid sequence of packed varints.
     pub(crate) fn numbers(bytes: &'a [u8]) -> Result<(), WireFlaw> {
         let mut numbers = Self { rest: bytes };
         while !numbers.rest.is_empty() {
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_field_is_named() {
+    fn malformed_fields_are_reported_with_their_cause() {
         assert_eq!(fields(&[0x08]), Err(WireFlaw::Truncated));
         assert_eq!(fields(&[0x08, 0x80]), Err(WireFlaw::Truncated));
         assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(WireFlaw::Truncated));

@@ -1,15 +1,17 @@
-//! Counts the elements of a body before memory is allocated for them: an element of two bytes takes
-//! a hundred once it is decoded, and packed it takes next to none. Pure.
+//! Limits the number of elements in a ledger record before it is decoded. Pure.
+//!
+//! An element of two bytes takes about a hundred once decoded, and almost none when compressed, so
+//! a small record could otherwise exhaust memory.
 
 use super::record::RecordError;
 use crate::etcd::wire::{Wire, WireFields};
 
 #[derive(Clone, Copy)]
 struct Limits {
-    /// Messages, texts and strings of bytes. A journal has one for each key of a lease that ends, a
-    /// chunk one for each of its leases.
+    /// Messages, strings and byte strings. A journal has one for each key of a revoked lease, and a
+    /// chunk has one for each of its leases.
     elements: usize,
-    /// In columns: each row has seven at most, and 16 bytes of digest beside them.
+    /// Numbers, mostly in the key columns. Each key has at most seven, plus 16 bytes of digest.
     numbers: usize,
 }
 
@@ -20,9 +22,10 @@ const LIMITS: Limits = Limits {
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Numbers one after the other.
+    /// A packed repeated field of varints.
     Packed,
-    /// A message that has these fields, others left out that are elements or single numbers.
+    /// A nested message, with its packed and message fields. Each unlisted field counts as one
+    /// element or one number.
     Message(&'static [(u64, Kind)]),
 }
 
@@ -45,10 +48,10 @@ const KEYS: &[(u64, Kind)] = &[
 const AUTH: &[(u64, Kind)] = &[(3, Kind::Message(&[])), (4, Kind::Message(&[]))];
 const ALARMS: &[(u64, Kind)] = &[(2, Kind::Packed)];
 
-/// The unused part of the limits.
+/// The remaining budget.
 struct Counts(Limits);
 
-/// Makes sure that a body is not more than any that was written.
+/// Fails if `body` has more elements or numbers than any record that etcd-syncer writes.
 pub(super) fn check(body: &[u8]) -> Result<(), RecordError> {
     Counts(LIMITS).add(body, PART)
 }
@@ -70,7 +73,7 @@ impl Counts {
             let kind = kinds.iter().find(|(known, _)| *known == number);
             match kind.map(|(_, kind)| *kind) {
                 Some(Kind::Packed) => {
-                    // The last byte of each has no mark that more follow.
+                    // Only the last byte of a varint has its continuation bit clear.
                     let count = content.iter().filter(|byte| **byte < 0x80).count();
                     take(&mut self.0.numbers, count)?;
                 }
@@ -105,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_more_than_anything_written_is_refused() {
+    fn body_with_too_many_elements_is_rejected() {
         let too_many = Err(RecordError::Malformed("too many parts"));
         let empty = |number: u8| [number << 3 | 2, 0].repeat(FEW.elements);
         assert_eq!(check(&empty(1)), Ok(()));

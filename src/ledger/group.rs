@@ -1,11 +1,14 @@
-//! The changes of consecutive revisions in one record. Pure.
+//! Groups: ledger records that store the changes of several consecutive revisions, to make ordered
+//! writes cheaper. Pure.
 //!
-//! A journal for each revision would cost the standby a put, and later a deletion, on top of the
-//! key and the checkpoint. So the first transaction of a run stores the changes of all but the
-//! last, and each checkpoint says how many of them count. The last transaction writes one ordinary
-//! journal for the whole run. If the run is cut short, the next transaction of any process does.
+//! One journal per revision would cost the standby a put, and later a deletion, on top of the key
+//! and the checkpoint. Instead, the first transaction of a run stores the changes of all but the
+//! last revision as a group, and each checkpoint records how many of them are applied. The last
+//! transaction writes one ordinary journal for the whole run. If the run is interrupted, the next
+//! transaction of any instance writes that journal.
 //!
-//! A group stays until the journals are folded, for readers that hold an older checkpoint.
+//! A group is kept until the journals are folded into a new base, for readers that have an older
+//! checkpoint.
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 
@@ -16,10 +19,11 @@ use crate::pipeline::resolve::{Change, DigestKey};
 
 /// With fewer changes a group saves no put.
 const CHANGES_MIN: usize = 2;
-/// Keeps the first transaction, and the journal of the last, far below the size of a request.
+/// Keeps the first transaction, and the last transaction's journal, far below the request size
+/// limit.
 const BYTES_MAX: usize = 32 << 10;
 
-/// The body of a group: each change as field 1 of a protobuf message.
+/// The body of a group: a protobuf message with each change in the repeated field 1.
 #[derive(Debug)]
 pub struct Group {
     pub(super) body: Vec<u8>,
@@ -27,13 +31,13 @@ pub struct Group {
 }
 
 impl Group {
-    /// Groups as many of the first changes as fit. None if that saves nothing.
+    /// Groups as many of the leading changes as fit. None if that would save nothing.
     pub(super) fn of<'a>(
         changes: impl Iterator<Item = &'a Change>,
         digest_key: &DigestKey,
     ) -> Option<Self> {
         let (mut body, mut count) = (Vec::new(), 0);
-        // A stored change of users has digests in place of passwords, and must not be merged again.
+        // A stored auth change has digests in place of passwords, so it must not be merged again.
         for change in changes.take_while(|it| it.auth.is_none() && it.alarms.is_none()) {
             let encoded = part::encode(change, None, digest_key);
             if body.len() + encoded.len() > BYTES_MAX {
@@ -56,7 +60,7 @@ impl Group {
     }
 }
 
-/// The first `count` changes of a body, as one.
+/// Decodes the first `count` changes of a group and merges them into one.
 pub(super) fn merged(body: &[u8], count: u32) -> Result<Change, RecordError> {
     let (mut fields, mut merged) = (WireFields::of(body), Change::default());
     for _ in 0..count {

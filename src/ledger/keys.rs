@@ -1,4 +1,5 @@
-//! Keys with their metadata, column by column, each without the prefix shared with the last. Pure.
+//! Encodes keys and their metadata for a ledger record: in columns, and with each key's prefix
+//! shared with the previous key. Pure.
 
 use bytes::Bytes;
 use itertools::izip;
@@ -8,7 +9,8 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::ledgerpb;
 use crate::pipeline::resolve::{Digest, KeyMeta};
 
-/// Bytes of all keys of one record when written out: a bound for records of any origin.
+/// Limits the total size of a record's keys after their prefixes are expanded, so that a malformed
+/// record cannot exhaust memory.
 const KEYS_BYTES_MAX: usize = 256 << 20;
 const DIGEST_BYTES: usize = 16;
 

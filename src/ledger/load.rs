@@ -1,4 +1,5 @@
-//! Rebuilds the primary's state from the records of a ledger. Pure.
+//! Rebuilds the primary state from the ledger's records when an instance resumes a stream. The
+//! caller fetches the records. Pure.
 
 use bytes::Bytes;
 
@@ -27,7 +28,7 @@ pub struct Loaded {
     pub ledger: Ledger,
 }
 
-/// The ranges whose keys a journal deletes.
+/// Returns the key ranges that a journal deletes.
 pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRange>, Damaged> {
     let body = record::open(Kind::Journal { number }, record);
     let part = body.and_then(|body| part::decode(&body));
@@ -35,7 +36,8 @@ pub fn deletes_of(key: &Bytes, number: u64, record: &[u8]) -> Result<Vec<KeyRang
     Ok(change.deletes.iter().cloned().collect())
 }
 
-/// Reads the records in order: first the base, then the journals, then a group.
+/// Consumes the records in order: the base's chunks, then the journals, then a group if there is
+/// one.
 #[derive(Debug)]
 pub struct Loader {
     ledger: Ledger,
@@ -43,14 +45,14 @@ pub struct Loader {
     /// The numbers of the next chunk and the next journal.
     chunks: u32,
     journals: u64,
-    /// The group is still to be read.
+    /// True until the group has been read, if there is one.
     needs_group: bool,
-    /// Keys without a lease are left out.
+    /// Skip keys that have no lease.
     only_leased: bool,
 }
 
 impl Loader {
-    /// A loader for the ledger that a checkpoint at `position` names.
+    /// Creates a loader for the ledger of a checkpoint at `position`.
     #[must_use]
     pub fn new(
         stream: &str,
@@ -68,7 +70,7 @@ impl Loader {
         }
     }
 
-    /// Leaves keys out that have no lease, which are most of them.
+    /// Loads only keys with a lease, which are usually a small minority.
     #[must_use]
     pub fn without_other_keys(self) -> Self {
         Self {
@@ -77,7 +79,7 @@ impl Loader {
         }
     }
 
-    /// The key of the record that it needs next; None if it has all.
+    /// The key of the next record to read; None when all have been read.
     #[must_use]
     pub fn next_key(&self) -> Option<Bytes> {
         let (stream, place) = (&self.ledger.stream, self.ledger.place());
@@ -95,7 +97,7 @@ impl Loader {
         self.needs_group.then(group)
     }
 
-    /// Applies the record that lies under `key`.
+    /// Applies the record stored under `key`, which must be the key that `next_key` returned.
     pub fn read(&mut self, key: &Bytes, record: &[u8]) -> Result<(), Damaged> {
         let expected = self.next_key();
         if expected.as_ref() != Some(key) {
@@ -107,7 +109,7 @@ impl Loader {
             let others = change
                 .puts
                 .extract_if(.., |_, row| row.meta.lease == LeaseId(0));
-            // One of them may have had a lease before.
+            // A skipped key may have had a lease in an earlier record, so delete it.
             for (key, _) in others.filter(|(key, _)| self.state.key(key).is_some()) {
                 change.deletes.insert(KeyRange::single(&key));
             }
@@ -142,7 +144,7 @@ impl Loader {
         Ok(change)
     }
 
-    /// The state, and the ledger to go on with.
+    /// Returns the state, and the ledger to continue writing. Fails if a record is missing.
     pub fn finish(mut self) -> Result<Loaded, Damaged> {
         if let Some(key) = self.next_key() {
             return Err(Damaged::Missing(key));

@@ -1,25 +1,25 @@
-//! The primary's state, kept in the standby so that a new process can go on from the checkpoint
-//! without asking the primary. Pure.
+//! The ledger: the primary state, stored in the standby so that a new instance can resume from the
+//! checkpoint without querying the primary. The directory contains the checkpoint, the record
+//! formats, the loader, and the bookkeeping that tells `replica` which records to write. Pure.
 //!
 //! ```text
-//! base:     chunk 0, chunk 1, .. chunk n       the state, piece by piece
+//! base:     chunk 0, chunk 1, .. chunk n       the full state, in pieces
 //! journals: first, .., next - 1                each batch's changes, written with the batch
-//! group:    change 1, .., change k             only in the middle of ordered writes
+//! group:    change 1, .., change k             only during a run of ordered writes
 //! ```
 //!
-//! Chunks and journals are records of one form, a [`Change`]: applying all chunks and then all
-//! journals yields the state at the checkpoint. The checkpoint says which records count; others are
-//! left over and mean nothing.
+//! Chunks and journals both encode a [`Change`]. Applying all chunks and then all journals yields
+//! the state at the checkpoint. The checkpoint identifies the live records; all others are garbage.
 //!
-//! When the journals outgrow the base, a new base is written beside the old one while the stream
-//! goes on, one chunk with each batch. Its chunks are of different moments; that does no harm,
-//! because all journals from the moment of the first chunk on are taken in after it, and a journal
-//! records the resulting state. The checkpoint switches to the new base once it is past the moment
-//! of the last chunk; then the old base and the journals before it are deleted.
+//! When the journals outgrow the base, a new base is written next to the old one while replication
+//! continues, one chunk per batch. The chunks thus reflect different points in time. That is
+//! harmless, because a journal records the resulting state, and all journals since the first chunk
+//! are applied after the base. The checkpoint switches to the new base once it has reached the
+//! index of the last chunk. The old base and the earlier journals are then deleted.
 //!
-//! A record has a header with format, kind, number and a CRC-32C, so a damaged or missing one is
-//! found out; a ledger is trusted as a whole or not at all. Values are not in it, only digests of
-//! them; of a password hash there is a digest, of a password nothing.
+//! Each record has a header with its format, kind, number and a CRC-32C, so a corrupt or missing
+//! record is detected. A ledger is trusted entirely or not at all. It contains digests of values
+//! and of password hashes, but never a value or anything derived from a plaintext password.
 
 pub mod checkpoint;
 mod count;

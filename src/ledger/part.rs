@@ -1,7 +1,7 @@
-//! A [`Change`] as the body of a record, and back. Pure.
+//! Encodes a [`Change`] as the body of a ledger record, and decodes it. Pure.
 //!
-//! Secrets stay out: of a hash there is a digest under the stream's key, and of a password in the
-//! clear only a mark that changes with each change of users.
+//! Secrets are not stored. A password hash is replaced by a digest under the stream's key, and a
+//! plaintext password by a marker that changes with the auth revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,12 +51,13 @@ pub(super) fn encode(
     .encode_to_vec()
 }
 
-/// Parts whose bodies have at most so many bytes, as far as that is possible.
+/// Splits a change into parts whose encoded size is at most `bytes_max`, as far as it can be split.
 pub(super) fn split(change: Change, bytes_max: usize, digest_key: &DigestKey) -> Vec<Change> {
     change.split_until(&|part| encode(part, None, digest_key).len() <= bytes_max)
 }
 
-/// The change in a body, and the users whose password the standby lacks.
+/// Returns the change, and the users whose password is not replicated to the standby, if the record
+/// lists them.
 pub(super) fn decode(body: &[u8]) -> Result<(Change, Option<BTreeSet<String>>), RecordError> {
     count::check(body)?;
     let part = ledgerpb::Part::decode(body).map_err(|_| RecordError::Malformed("no message"))?;
@@ -141,7 +142,7 @@ fn former_in(former: Vec<ledgerpb::Former>, first: String) -> FormerParts {
     });
     FormerParts {
         users: users.collect(),
-        // No user has an empty name.
+        // User names are never empty, so the empty string means none.
         first: Some(first).filter(|first| !first.is_empty()),
     }
 }

@@ -1,4 +1,5 @@
-//! Writes a state down piece by piece while it moves on. Pure.
+//! Writes a new base of the ledger one chunk at a time, while replication continues to change the
+//! state. Pure.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,36 +13,36 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, PrimaryState};
 
 const CHUNK_LEASES_MAX: usize = 20_000;
-/// The overhead of a row, on top of its key.
+/// The approximate encoded size of a key's metadata.
 const ROW_BYTES: usize = 28;
 
-/// A base that is being written.
+/// The progress of writing a new base.
 #[derive(Clone, Debug)]
 pub(super) struct Rebase {
     pub(super) generation: u64,
-    /// The first journal that is to be taken in after it.
+    /// The first journal to apply after the new base.
     pub(super) first_journal: u64,
     pub(super) chunks: u32,
     pub(super) bytes: u64,
-    /// Bytes of the journals before that one.
+    /// The total size of the journals before `first_journal`, which the new base replaces.
     pub(super) covered: u64,
-    /// The state's index at its last chunk.
+    /// The state's index when the latest chunk was encoded.
     pub(super) reached: RaftIndex,
-    /// Users, roles and alarms as of the beginning, in parts.
+    /// The unwritten parts of the users, roles and alarms, as of the start of this base.
     auth: VecDeque<Arc<Change>>,
     cursor: Cursor,
 }
 
-/// Where the next chunk begins.
+/// What the next chunk starts with.
 #[derive(Clone, Debug)]
 enum Cursor {
-    /// With alarms, and the first users and roles.
+    /// The alarms, and the first users and roles.
     Beginning,
-    /// With more users and roles.
+    /// More users and roles.
     Auth,
-    /// With the leases after this one.
+    /// The leases after this id.
     Leases(Option<LeaseId>),
-    /// With this key or the first after it.
+    /// The keys from this key on.
     Keys(Bytes),
     End,
 }
@@ -60,7 +61,8 @@ impl Rebase {
         }
     }
 
-    /// Writes the next chunk down, of about `bytes_max`; None if there is none.
+    /// Encodes the next chunk, of about `bytes_max`, and returns it with its number. None when the
+    /// base is complete.
     pub(super) fn next_chunk(
         &mut self,
         state: &PrimaryState,
@@ -85,7 +87,7 @@ impl Rebase {
             generation: self.generation,
             number: u64::from(number),
         };
-        // With the users.
+        // The list of users with unreplicated passwords is stored in the chunks that contain users.
         let not_carried = change.auth.as_ref().map(|_| not_carried);
         let body = part::encode(&change, not_carried, state.digest_key());
         let record = record::seal(kind, &body);

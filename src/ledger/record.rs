@@ -1,14 +1,15 @@
-//! The envelope of a record: its kind, and the proof that it is whole. Pure.
+//! The envelope of every ledger record: a header that identifies the record, a checksum and
+//! optional compression. Pure.
 //!
 //! ```text
 //! 0   format, 1
 //! 1   kind: 1 chunk of a base, 2 journal, 3 group
-//! 2   packing of the body: 0 none, 1 lz4 block
+//! 2   compression of the body: 0 none, 1 lz4 block
 //! 3   zero
 //! 4   u64 generation of the base; 0 for the other kinds
 //! 12  u64 number of the chunk, journal or group
-//! 20  u32 length of the body unpacked
-//! 24  u32 CRC-32C of bytes 0..24 and the body
+//! 20  u32 length of the uncompressed body
+//! 24  u32 CRC-32C of bytes 0..24 and the stored body
 //! 28  body
 //! ```
 //! Numbers are little-endian.
@@ -18,22 +19,23 @@ use bytes::Bytes;
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 28;
 const CRC_AT: usize = 24;
-/// A body below this is not worth packing.
+/// A smaller body is not worth compressing.
 const PACK_BYTES_MIN: usize = 256;
-/// No body is larger unpacked: a journal must fit into a request to the standby.
+/// Limits the uncompressed body. No valid body is larger, since a journal must fit into a request
+/// to the standby.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A piece of the base of this generation.
+    /// A chunk of the base with this generation.
     Chunk { generation: u64, number: u64 },
     /// The changes of one batch.
     Journal { number: u64 },
-    /// The changes of several batches, one by one.
+    /// The changes of several batches, stored separately.
     Group { number: u64 },
 }
 
-/// Why bytes are not the record that they should be.
+/// Why a stored value is not the expected ledger record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("it is damaged")]
@@ -42,7 +44,7 @@ pub enum RecordError {
     Format(u8),
     #[error("it is another record")]
     Misplaced,
-    /// The checksum holds, and yet the body means nothing.
+    /// The checksum is valid, but the body cannot be decoded.
     #[error("its content is malformed ({0})")]
     Malformed(&'static str),
 }
@@ -64,7 +66,7 @@ pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
     record.into()
 }
 
-/// The body of a record, which must be `kind`.
+/// Verifies a record's checksum and that it is `kind`, and returns its uncompressed body.
 pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     let (header, content) = record
         .split_at_checked(HEADER_BYTES)
@@ -100,7 +102,7 @@ pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     }
 }
 
-/// The header up to the length.
+/// The header fields before the length.
 fn label(kind: Kind, packing: u8) -> Vec<u8> {
     let (kind, generation, number) = match kind {
         Kind::Chunk { generation, number } => (1, generation, number),

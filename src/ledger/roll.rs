@@ -1,4 +1,5 @@
-//! Which records make up the ledger, and which to write next. Pure.
+//! Tracks which records make up the ledger, and plans the ledger writes of each transaction:
+//! journals, groups, chunks of a new base, and the deletion of obsolete records. Pure.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,29 +15,31 @@ use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Change, DigestKey, PrimaryState};
 
-/// Bytes of base that reading costs as much as one journal.
+/// Loading one journal costs about as much as loading this many bytes of a base.
 const BYTES_PER_JOURNAL: u64 = 512;
-/// A journal that is written on its own may be larger than a chunk, which goes beside a full batch.
+/// A journal in its own transaction may be this many times larger than a chunk, which must fit next
+/// to a full batch.
 const CHUNKS_PER_JOURNAL: usize = 8;
-/// A standby that takes no request of this size cannot be written at all.
+/// The smallest chunk size to try. A standby that rejects requests of this size is unusable.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 
-/// How many times their usual limit the journals may reach while a backlog is replayed.
+/// The factor by which the journals may exceed their usual limit while a backlog is replayed.
 const DEFERRED_GROWTH: u64 = 4;
 
-/// Groups are rarer than journals, so a transaction deletes those of so many times more numbers.
+/// Groups are rarer than journals, so one transaction deletes the groups in a range of numbers that
+/// is this many times wider.
 const GROUP_NUMBERS_PER_JOURNAL: u64 = 8;
 
-/// How a ledger is divided.
+/// Size thresholds for the ledger's records.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// Bytes of journals below which a new base is never worth it.
+    /// The total size of the journals triggers a new base only above this many bytes.
     pub journal_bytes_min: u64,
-    /// Nor is it for so few journals.
+    /// The number of journals triggers a new base only above this count.
     pub journals_min: u64,
-    /// About the size of a chunk.
+    /// The approximate size of a chunk.
     pub chunk_bytes: usize,
-    /// How many journals are deleted in one transaction, so that none takes long.
+    /// The maximum number of journals deleted per transaction, to keep transactions short.
     pub journals_deleted: u64,
 }
 
@@ -45,39 +48,39 @@ impl Default for Sizes {
         Self {
             journal_bytes_min: 8 << 20,
             journals_min: 1 << 16,
-            // Beside a full batch still below etcd's default limit of a request.
+            // Together with a full batch, this is below etcd's default request size limit.
             chunk_bytes: 128 << 10,
             journals_deleted: 256,
         }
     }
 }
 
-/// The ledger writes of one transaction, beside a checkpoint that says `place`.
+/// The ledger writes of one transaction. The checkpoint in that transaction must store `place`.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub puts: Vec<(Bytes, Bytes)>,
     pub delete: Option<KeyRange>,
-    /// The records that count from then on.
+    /// The live records once the transaction has committed.
     pub place: LedgerExtent,
     journal_bytes: u64,
-    /// The change that the checkpoint counts in a group.
+    /// The group's change that this transaction makes live.
     grouped: Option<Change>,
     step: Option<Step>,
 }
 
-/// Background work on the ledger, one step with each batch.
+/// One step of ledger maintenance, which is added to a batch.
 #[derive(Clone, Debug)]
 enum Step {
-    /// The base that is being written has one chunk more.
+    /// Writes one more chunk of the new base.
     Chunk(Rebase),
-    /// It is in force.
+    /// Switches the checkpoint to the new base.
     Switched(Rebase),
-    /// Records that do not count any more are gone.
+    /// Deletes a range of obsolete records.
     Cleared,
 }
 
 impl Record {
-    /// True if it holds a chunk of a base, which could be left out.
+    /// True if the writes include a chunk of a new base, which is optional and can be omitted.
     #[must_use]
     pub fn has_chunk(&self) -> bool {
         matches!(self.step, Some(Step::Chunk(_)))
@@ -90,24 +93,24 @@ pub struct Ledger {
     place: LedgerExtent,
     pub(super) base_bytes: u64,
     pub(super) journal_bytes: u64,
-    /// The changes of a group that count, and are in no journal yet.
+    /// The live changes of the current group, which are not in a journal yet.
     pub(super) grouped: Change,
     sizes: Sizes,
     rebase: Option<Rebase>,
     left_over: VecDeque<KeyRange>,
-    /// Users whose password the standby does not have, and whether a record says so.
+    /// The users whose password is not replicated to the standby. `is_told` is true once a record
+    /// stores this set.
     pub(super) not_carried: BTreeSet<String>,
     is_told: bool,
 }
 
 impl Ledger {
-    /// The ledger of a state without anything in it, in place of `old`, of which nothing counts any
-    /// more.
+    /// Creates an empty ledger that replaces `old`, whose records all become garbage.
     #[must_use]
     pub fn new(stream: &str, old: Option<&LedgerExtent>, digest_key: &DigestKey) -> Self {
         let mut place = LedgerExtent::empty(*digest_key.random());
         if let Some(old) = old {
-            // Numbers are used once, so records of both are never taken for each other.
+            // Never reuse numbers, so that an old record cannot be mistaken for a new one.
             place.generation = old.generation + 1;
             place.first_journal = old.next_journal;
             place.next_journal = old.next_journal;
@@ -115,7 +118,8 @@ impl Ledger {
         Self::found(stream, place)
     }
 
-    /// The ledger at `place`, before any of its records is read.
+    /// The ledger at `place`, before any record is loaded. Schedules the deletion of records that
+    /// are not live.
     pub(super) fn found(stream: &str, place: LedgerExtent) -> Self {
         let base = reserved::ledger_base(stream, place.generation);
         let mut left_over: VecDeque<_> = reserved::ledger_bases(stream).without(&base).into();
@@ -142,13 +146,14 @@ impl Ledger {
         &self.place
     }
 
-    /// Bytes of all records that count.
+    /// The total size of the live base and journals.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.base_bytes + self.journal_bytes
     }
 
-    /// Whose password the standby does not have; the next journal says so.
+    /// Sets the users whose password is not replicated to the standby. A change is stored with the
+    /// next journal.
     pub fn note_not_carried(&mut self, users: BTreeSet<String>) {
         if self.not_carried != users {
             self.not_carried = users;
@@ -156,19 +161,20 @@ impl Ledger {
         }
     }
 
-    /// Whose password the standby does not have.
+    /// The users whose password is not replicated to the standby.
     #[must_use]
     pub fn not_carried(&self) -> &BTreeSet<String> {
         &self.not_carried
     }
 
-    /// True if a journal must be written though no entry changed anything.
+    /// True if a journal must be written even without any change, to store the users whose password
+    /// is not replicated.
     #[must_use]
     pub fn has_news(&self) -> bool {
         !self.is_told
     }
 
-    /// The ledger writes that go with a batch of `change`.
+    /// Plans the ledger writes for a batch with this `change`. Ends the current group, if any.
     #[must_use]
     pub fn record(&self, change: &Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
@@ -182,13 +188,13 @@ impl Ledger {
         record
     }
 
-    /// True if the checkpoint counts changes that are in no journal yet.
+    /// True if the checkpoint includes changes of a group that are not in a journal yet.
     #[must_use]
     pub fn is_in_group(&self) -> bool {
         self.place.grouped > 0
     }
 
-    /// A group of the first of these changes, if one can start now and saves work.
+    /// Builds a group from the leading changes, if a group can start now and would save work.
     pub fn group<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
@@ -198,7 +204,7 @@ impl Ledger {
         can_start.then(|| Group::of(changes, digest_key))?
     }
 
-    /// The ledger writes that go with the next change of `group`. After its last change,
+    /// Plans the ledger writes for the next change of `group`. After its last change,
     /// [`Self::record`] ends the group.
     #[must_use]
     pub fn record_in(&self, group: &Group, change: &Change) -> Record {
@@ -214,8 +220,9 @@ impl Ledger {
         record
     }
 
-    /// The journals of a deletion, each to be written on its own: they count from the checkpoint on
-    /// that says `place`. Not for a ledger that [is in a group](Self::is_in_group).
+    /// Plans the journals of a bulk deletion, each to be written in its own transaction. They
+    /// become live when a checkpoint stores the returned `place`. Must not be called while the
+    /// ledger [is in a group](Self::is_in_group).
     #[must_use]
     pub fn journals_ahead(&self, change: Change, digest_key: &DigestKey) -> Record {
         let mut record = self.unchanged();
@@ -226,7 +233,7 @@ impl Ledger {
         record
     }
 
-    /// A record that writes nothing.
+    /// A plan without any writes.
     fn unchanged(&self) -> Record {
         Record {
             puts: Vec::new(),
@@ -250,8 +257,9 @@ impl Ledger {
         record.puts.push((key, journal));
     }
 
-    /// Adds the next step towards a smaller ledger, if there is one. `state` is the one after the
-    /// last entry that was resolved, and the checkpoint of this transaction will say `index`.
+    /// Adds the next maintenance step to `record`, if one is due. `state` is the state after the
+    /// last resolved entry, which may be ahead of `index`, the index of this transaction's
+    /// checkpoint.
     pub fn add_step(&self, record: &mut Record, state: &PrimaryState, index: RaftIndex) {
         if let Some(range) = self.left_over.front() {
             record.delete = Some(range.clone());
@@ -280,7 +288,7 @@ impl Ledger {
         }
     }
 
-    /// The record is written.
+    /// Updates the bookkeeping after the transaction with these writes has committed.
     pub fn recorded(&mut self, record: Record) {
         self.is_told |= record.place.next_journal > self.place.next_journal;
         self.journal_bytes += record.journal_bytes;
@@ -306,14 +314,15 @@ impl Ledger {
         }
     }
 
-    /// The standby refused the size of a chunk. False if nothing smaller can be tried.
+    /// Halves the chunk size after the standby rejected a chunk as too large. False if the size is
+    /// now below the minimum.
     #[must_use]
     pub fn shrink(&mut self) -> bool {
         self.sizes.chunk_bytes /= 2;
         self.sizes.chunk_bytes >= CHUNK_BYTES_MIN
     }
 
-    /// Goes on with these sizes; records already written stay as they are.
+    /// Sets the sizes for future records. Existing records are not rewritten.
     pub fn set_sizes(&mut self, sizes: Sizes) {
         self.sizes = sizes;
     }
@@ -327,25 +336,25 @@ impl Ledger {
         }
     }
 
-    /// True if something is left to do with the next batches.
+    /// True if maintenance steps are pending.
     #[must_use]
     pub fn has_step(&self) -> bool {
         self.rebase.is_some() || !self.left_over.is_empty()
     }
 
-    /// True if the next batch is to begin a new base.
+    /// True if the journals have outgrown the base, so that a new base is due.
     #[must_use]
     pub fn is_overgrown(&self) -> bool {
         self.exceeds(1)
     }
 
-    /// True if the next steps may wait until a backlog is written.
+    /// True if maintenance may be postponed until a backlog has been written.
     #[must_use]
     pub fn can_defer(&self) -> bool {
         !self.exceeds(DEFERRED_GROWTH)
     }
 
-    /// True if the journals are more than so many times those that are worth a new base.
+    /// True if the journals' size or number exceeds `times` the threshold for a new base.
     fn exceeds(&self, times: u64) -> bool {
         let journals = self.place.next_journal - self.place.first_journal;
         let bytes_max = self.base_bytes.max(self.sizes.journal_bytes_min);

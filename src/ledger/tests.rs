@@ -1,4 +1,4 @@
-//! A ledger that is written while the state moves on loads as the state itself.
+//! Tests that a ledger written while the state keeps changing loads as exactly that state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ fn position(revision: i64) -> Position {
     }
 }
 
-/// One entry's worth of changes, on few keys and leases so that they meet.
+/// The change of one entry. Few keys and leases are used, so that changes collide.
 #[derive(Clone, Debug)]
 enum Step {
     Put(u8, u8),
@@ -54,7 +54,7 @@ struct World {
     records: BTreeMap<Bytes, Bytes>,
     revision: i64,
     durable: RaftIndex,
-    /// Changes that are resolved but not written.
+    /// Changes that are resolved but not yet written.
     queue: Vec<(RaftIndex, Change)>,
 }
 
@@ -151,7 +151,7 @@ impl World {
         Some(delta)
     }
 
-    /// Resolves an entry: the state is ahead of the written records.
+    /// Resolves an entry, which puts the state ahead of the written records.
     fn resolve(&mut self, change: &Step) {
         self.revision += 1;
         let Some(delta) = self.delta(change) else {
@@ -162,7 +162,7 @@ impl World {
         self.queue.push((self.state.position().index, delta));
     }
 
-    /// Writes a batch of the first entries that wait, with a step of the ledger if there is one.
+    /// Writes the first `count` queued entries as one batch, optionally with a maintenance step.
     fn write(&mut self, count: usize, with_step: bool) {
         let mut journal = Change::default();
         let mut index = self.durable;
@@ -173,7 +173,7 @@ impl World {
         self.durable = index;
         let delta = journal;
         let mut record = self.ledger.record(&delta, self.state.digest_key());
-        // The overhead of a record on top of its lines, and one line of each column.
+        // A record may exceed the change's estimated size only by its header and column overhead.
         let is_weighed =
             delta.auth.is_none() && delta.alarms.is_none() && !self.ledger.is_in_group();
         let bytes: usize = record.puts.iter().map(|(_, record)| record.len()).sum();
@@ -185,8 +185,8 @@ impl World {
         self.store(record);
     }
 
-    /// Writes the entries that wait as a group, of which a process writes only `count` before it
-    /// is replaced by one that loads the ledger.
+    /// Writes the first `count` queued entries as part of a group. If `is_replaced`, a new instance
+    /// then takes over by loading the ledger.
     fn write_group(&mut self, count: usize, with_step: bool, is_replaced: bool) {
         let changes = self.queue.iter().map(|(_, change)| change);
         let Some(group) = self.ledger.group(changes, self.state.digest_key()) else {
@@ -276,17 +276,17 @@ fn any_change() -> impl Strategy<Value = Step> {
 #[derive(Clone, Debug)]
 enum Act {
     Resolve(Step),
-    /// How many entries, and whether a step of the ledger goes with them.
+    /// The number of entries, and whether to add a maintenance step.
     Write(usize, bool),
-    /// The same as a group, and whether a new process takes over afterwards.
+    /// Like `Write` but as a group, and whether a new instance takes over afterwards.
     Group(usize, bool, bool),
     Rebase,
 }
 
 proptest! {
-    /// However batches, chunks and the moments at which a base begins fall together.
+    /// Covers arbitrary interleavings of batches, groups, chunks and the start of a new base.
     #[test]
-    fn what_is_loaded_is_the_state(acts in prop::collection::vec(prop_oneof![
+    fn loaded_state_equals_the_written_state(acts in prop::collection::vec(prop_oneof![
         6 => any_change().prop_map(Act::Resolve),
         6 => (0..6_usize, any::<bool>()).prop_map(|(count, step)| Act::Write(count, step)),
         3 => (1..6_usize, any::<[bool; 2]>())
@@ -314,7 +314,7 @@ proptest! {
             world.write(0, true);
             world.assert_loads();
         }
-        // Only the records that count are left, and the groups that preceded their journals.
+        // Only the live records remain, and the groups that preceded the live journals.
         let place = world.ledger.place();
         for number in place.first_journal..place.next_journal {
             world.records.remove(&reserved::ledger_group(STREAM, number));
@@ -325,7 +325,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_that_is_not_whole_is_found_out(
+    fn truncated_or_corrupt_record_is_detected(
         at in any::<prop::sample::Index>(),
         bit in 0..8_u32,
         cut in any::<bool>(),
@@ -348,18 +348,18 @@ proptest! {
         prop_assert!(matches!(world.load(), Err(Damaged::Record(..))));
     }
 
-    /// Records with a right checksum and any body at all.
+    /// Records with a valid checksum and an arbitrary body.
     #[test]
-    fn any_body_is_decoded_or_refused(body in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_body_does_not_panic(body in prop::collection::vec(any::<u8>(), 0..300)) {
         let kind = Kind::Journal { number: 3 };
         let opened = record::open(kind, &record::seal(kind, &body));
         prop_assert_eq!(opened.as_ref(), Ok(&body));
         let _decoded = part::decode(&body);
     }
 
-    /// Bodies that were once right.
+    /// Valid bodies in which a few bytes are then changed.
     #[test]
-    fn a_changed_body_is_decoded_or_refused(
+    fn mutated_body_does_not_panic(
         changes in prop::collection::vec(any_change(), 1..20),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
@@ -386,7 +386,7 @@ proptest! {
 }
 
 #[test]
-fn a_record_that_is_missing_or_another_is_named() {
+fn missing_or_misplaced_record_is_reported_by_key() {
     let mut world = World::new();
     for key in 0..3 {
         world.resolve(&Step::Put(key, 0));
@@ -457,7 +457,7 @@ fn a_hash_or_password_is_not_in_the_ledger() {
 }
 
 #[test]
-fn a_ledger_that_is_written_at_once_loads_as_the_state() {
+fn initial_ledger_of_a_seed_loads_as_the_state() {
     let mut world = World::new();
     world.resolve(&Step::Grant(1));
     for key in 0..12 {
@@ -476,7 +476,7 @@ fn a_ledger_that_is_written_at_once_loads_as_the_state() {
 }
 
 #[test]
-fn a_place_is_empty_at_first() {
+fn new_ledger_has_an_empty_extent() {
     let world = World::new();
     assert_eq!(*world.ledger.place(), LedgerExtent::empty([7; 32]));
     world.assert_loads();

@@ -1,4 +1,5 @@
-//! The ledger of a standby that gets all of a state at once. Pure.
+//! Encodes a complete ledger in one go, for a standby that already has the whole state: a seed, or
+//! a former primary that rejoins as a standby. Pure.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use crate::ledger::checkpoint::LedgerExtent;
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::PrimaryState;
 
-/// The records of a ledger that says `state`, with their keys, and the place that a checkpoint
-/// beside them must name. The standby has every user's password.
+/// Returns the keys and records of a ledger for `state`, and the extent to store in the checkpoint.
+/// Assumes that every user's password is replicated to the standby.
 #[must_use]
 pub fn whole(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
     let mut place = LedgerExtent::empty(*state.digest_key().random());

@@ -1,6 +1,7 @@
-//! Writes a database of live keys and leases that were read through the client API. Pure.
+//! Builds a database from keys and leases that were read through the client API, so that the watch
+//! source can install them like a snapshot. Pure.
 //!
-//! It is compacted at its revision, and has no members, users or raft index.
+//! The database is compacted at its revision, and has no members, users or raft index.
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
@@ -23,7 +24,8 @@ const EMPTY: [&str; 7] = [
     "members_removed",
 ];
 
-/// `records`: encoded `KeyValue`s, ascending by the mod revision that comes with each.
+/// `records` yields encoded `KeyValue` messages, each with its mod revision, in ascending order of
+/// that revision.
 pub fn compose<W: Write + Seek>(
     revision: Revision,
     records: impl Iterator<Item = io::Result<(Revision, Vec<u8>)>>,
@@ -61,7 +63,8 @@ pub fn compose<W: Write + Seek>(
 }
 
 impl Contents {
-    /// True if [`compose`] wrote it: it says nothing of the primary's users then.
+    /// True if [`compose`] built the database, which then has no information about the primary's
+    /// users.
     #[must_use]
     pub fn is_composed(&self) -> bool {
         self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()

@@ -1,4 +1,5 @@
-//! The contents of a database, without values.
+//! The result of reading a database: raft position, members, keys, leases, auth and alarms, but no
+//! values.
 
 use super::bbolt::Meta;
 use super::keys::{LiveKeys, Reputs};
@@ -15,19 +16,20 @@ pub struct Contents {
     pub cluster: ClusterInfo,
     pub revision: Revision,
     pub compaction: Compaction,
-    /// Records in the keyspace: versions of keys, tombstones, and revision bumps of a restore.
+    /// The number of records in bucket `key`: key versions, tombstones, and revision bumps of a
+    /// restore.
     pub records: u64,
     pub keys: LiveKeys,
-    /// The leases, ascending by id.
+    /// Sorted by id.
     pub leases: Vec<LeaseRecord>,
-    /// How many keys name a lease that does not exist. etcd takes them as not attached.
+    /// The number of keys that refer to a nonexistent lease. etcd treats them as not attached.
     pub orphans: u64,
     pub auth: AuthState,
-    /// The raised alarms, ascending: the member, and 1 no space, 2 corrupt.
+    /// The active alarms, sorted: the member, and the type (1 for NOSPACE, 2 for CORRUPT).
     pub alarms: Vec<(MemberId, i32)>,
-    /// The revisions above the compact revision that deleted keys and put them again.
+    /// The keys that were deleted and put again within one revision, above the compact revision.
     pub reputs: Reputs,
-    /// Buckets that no known release makes; they were not read.
+    /// Buckets that no known etcd version creates. They were not read.
     pub unknown_buckets: Vec<Box<[u8]>>,
 }
 
@@ -37,27 +39,27 @@ pub struct Contents {
 /// etcd `server/storage/schema/cindex.go`, `confstate.go`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Raft {
-    /// The last entry whose effect is certainly in the database, 0 for none. In a database of 3.4
-    /// later grants, revokes, alarms and compactions may be in it too.
+    /// The consistent index: the last entry whose effect is certainly in the database; 0 for none.
+    /// A 3.4 database may also contain later lease grants, revocations, alarms and compactions.
     pub index: RaftIndex,
     /// The term of that entry; stored since 3.5.
     pub term: Option<Term>,
-    /// Stored since 3.5, with the first change of members.
+    /// Stored since 3.5, with the first membership change.
     pub conf_state: Option<ConfState>,
 }
 
 /// The members and versions that a database records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterInfo {
-    /// The members, ascending by id.
+    /// Sorted by id.
     pub members: Vec<Member>,
-    /// Members that were removed, ascending.
+    /// The ids of removed members, sorted.
     pub removed: Vec<MemberId>,
-    /// The cluster version: the lowest release among the members.
+    /// The cluster version, which is the lowest etcd version among the members.
     pub version: Option<String>,
-    /// The release whose format the database has; stored since 3.6.
+    /// The etcd version whose storage format the database uses; stored since 3.6.
     pub storage_version: Option<String>,
-    /// The last downgrade that was asked for; stored since 3.5.
+    /// The last requested downgrade; stored since 3.5.
     pub downgrade: Option<Downgrade>,
 }
 
@@ -70,8 +72,8 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// The compact revision that entries are decided by, -1 before the first compaction. A member
-    /// that starts takes a compaction as done that is only scheduled, too.
+    /// The effective compact revision for evaluating entries; -1 before the first compaction. A
+    /// compaction that is only scheduled counts as well, also after a member restarts.
     ///
     /// # Source
     /// etcd `server/storage/mvcc/kvstore.go`, `updateCompactRev`, `restore`.
@@ -98,7 +100,8 @@ impl Contents {
         }
     }
 
-    /// Voters and learners, as far as the database tells.
+    /// Returns the voters and the learners: from the conf state if one is stored, otherwise from
+    /// the member records.
     #[must_use]
     pub fn conf_state(&self) -> (Vec<MemberId>, Vec<MemberId>) {
         if let Some(state) = &self.raft.conf_state {
@@ -112,7 +115,8 @@ impl Contents {
         (of_kind(false), of_kind(true))
     }
 
-    /// The release whose format the database has, as far as it tells.
+    /// The etcd version of the storage format. Before 3.6 it is inferred from the records that
+    /// exist.
     #[must_use]
     pub fn format(&self) -> &str {
         match &self.cluster.storage_version {

@@ -1,4 +1,4 @@
-//! Why a database cannot be read.
+//! Errors from reading an etcd database.
 
 use super::{bbolt, store};
 

@@ -1,4 +1,5 @@
-//! A database in a file.
+//! Opens and locks a database file on disk. This is the only file of the snapshot module that
+//! touches the file system.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::bbolt::PageSource;
 use super::saved::FileForm;
 
-/// An open database file that no etcd is writing to. It is never written.
+/// A database file, opened read-only, that no etcd is writing to.
 #[derive(Debug)]
 pub struct DbFile {
     file: File,
@@ -40,8 +41,8 @@ pub enum FileError {
 }
 
 impl DbFile {
-    /// Opens a file. One from a data directory is locked against an etcd that starts; a saved
-    /// snapshot needs no lock.
+    /// Takes a shared lock on a file from a data directory. bbolt needs an exclusive lock, so this
+    /// detects a running etcd and keeps one from starting. A saved snapshot needs no lock.
     pub fn open(path: &Path) -> Result<Self, FileError> {
         let failed = |source| FileError::Open {
             path: path.to_owned(),
@@ -64,7 +65,7 @@ impl DbFile {
                 }
             }
         }
-        // Measured again: an etcd may just have ended and left it longer.
+        // Read the size again: an etcd may have grown the file and exited just before the lock.
         Self::of(file).map_err(failed)
     }
 

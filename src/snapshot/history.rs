@@ -1,4 +1,5 @@
-//! Reads the changes of each uncompacted revision. Pure over a [`PageSource`].
+//! Reads a database's MVCC history revision by revision from a [`PageSource`], so that a snapshot
+//! installation can replay it in order.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +28,8 @@ pub struct KeyVersion {
     pub value: Bytes,
 }
 
-/// Visits each revision above `held`, in order. None is missing unless the database is compacted
-/// above `held`.
+/// Visits each revision above `held`, in order. The history is complete unless the database is
+/// compacted above `held`.
 pub fn revisions<S: PageSource>(
     source: S,
     held: Revision,
@@ -38,7 +39,7 @@ pub fn revisions<S: PageSource>(
     let mut open: Option<Made> = None;
     Buckets::of(&database)?.each("key", Order::Key, |element| {
         let at = RecordKey::parse(element.key)?;
-        // The record of `snapshot restore --bump-revision` changes no key.
+        // The empty record that `snapshot restore --bump-revision` writes changes no key.
         if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
             return Ok(());
         }

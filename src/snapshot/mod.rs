@@ -1,17 +1,19 @@
-//! Reads a member's database, from a raft snapshot, a saved snapshot or a data directory.
+//! Reads etcd's database file, from a raft snapshot, a saved snapshot or a data directory, and
+//! writes new databases. Snapshot installation, `seed` and `dump` use it. `bbolt` handles the file
+//! format, `store` decodes etcd's records, and `keys` indexes the live keys.
 //!
 //! ```text
 //! file --bbolt--> elements of buckets --store--> records --keys--> live keys, without values
 //!   |                                                                 |
-//!   +-------------------------- values, when wanted <-- where they lie+
+//!   +---------------------------- values, on demand <-- file offsets -+
 //! ```
 //!
-//! - [`read()`] gives everything but the values of keys, and checks all that it passes. A file that
-//!   is not wholly as etcd and bbolt write it is refused: a record that is read wrongly would be a
-//!   wrong key in the standby, and a bucket that is not found would be an empty one.
-//! - [`write_seed`] turns a database into the one that a standby begins with.
-//! - Values are read by [`value`] or [`ValueReader`], from where [`LiveKey::value`] says.
-//! - Everything but [`DbFile`] is pure.
+//! - [`read()`] returns everything except the values of keys, and validates all that it reads. A
+//!   file that deviates from what etcd and bbolt write is rejected: a misread record would become a
+//!   wrong key in the standby, and a missing bucket would look like an empty one.
+//! - [`write_seed`] converts a database of the primary into the initial database of a standby.
+//! - [`value`] and [`ValueReader`] read values from the location in [`LiveKey::value`].
+//! - Only [`DbFile`] does IO.
 //!
 //! # Source
 //! etcd `server/storage/schema/`, `server/storage/mvcc/kvstore.go`, 3.4 to 3.7, and bbolt.

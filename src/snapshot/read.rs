@@ -1,4 +1,4 @@
-//! Reads a whole database, but for the values of its keys.
+//! Reads a database's buckets into `Contents`, or only its raft position, members or auth data.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use super::store::{self, Flaw, KeyRecord, RecordKey};
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::pipeline::resolve::AuthState;
 
-/// Reads everything but the values of keys, in one pass over the file.
+/// Reads everything except the values of keys, in one pass over the file.
 ///
 /// Bucket `key`, which is nearly all of a large file, is read sequentially. See [`LiveKeys`] for
-/// the memory that keys take; the other buckets are small, and are kept whole.
+/// the memory that keys take. The other buckets are small, and are loaded completely.
 pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, storage_version, compaction) = buckets.meta()?;
     let cluster = buckets.cluster(storage_version)?;
     let mut leases = buckets.all("lease", store::lease)?;
-    // The order of ids differs from that of keys for negative ids.
+    // The bucket is in byte order, which puts negative ids last.
     leases.sort_unstable_by_key(|lease| lease.id);
     let auth = buckets.auth()?;
     let mut alarms = buckets.all("alarm", store::alarm)?;
@@ -71,7 +71,7 @@ pub fn auth<S: PageSource>(source: S) -> Result<AuthState, DatabaseError> {
     Buckets::of(&Database::open(source)?)?.auth()
 }
 
-/// The buckets that were not read yet.
+/// A database's buckets that have not been read yet.
 pub(super) struct Buckets<'a, S> {
     walker: Walker<'a, S>,
     unread: BTreeMap<Box<[u8]>, Bucket>,
@@ -95,7 +95,8 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         })
     }
 
-    /// Reads a bucket, which every database of etcd has.
+    /// Visits each element of a bucket. Every etcd database has all of these buckets, so a missing
+    /// one is an error.
     pub(super) fn each(
         &mut self,
         name: &'static str,
@@ -183,7 +184,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             }
             Ok(())
         })?;
-        // A member that finds none begins with 1.
+        // A member that finds no auth revision starts at 1.
         let mut auth = AuthState::new(is_enabled, revision.max(1));
         for (name, user) in self.all("authUsers", store::user)? {
             auth.insert_user(name, user);
@@ -202,7 +203,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             let at = RecordKey::parse(element.key)?;
             records += 1;
             last = last.max(at.main);
-            // `snapshot restore --bump-revision` leaves this to raise the revision.
+            // `snapshot restore --bump-revision` writes an empty record to raise the revision.
             if element.value.is_empty() && !at.is_tombstone {
                 return Ok(());
             }

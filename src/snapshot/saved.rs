@@ -1,7 +1,7 @@
-//! The hash at the end of a saved snapshot. Pure over a [`PageSource`].
+//! Detects and verifies the hash at the end of a saved snapshot, read through a [`PageSource`].
 //!
-//! `etcdctl snapshot save` appends a SHA-256 hash to the database. The file in a data directory,
-//! and the one sent between members, have none.
+//! `etcdctl snapshot save` appends a SHA-256 hash to the database. The file in a data directory and
+//! the snapshot that members send to each other have no hash.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v3rpc/maintenance.go`, `etcdutl/snapshot/v3_snapshot.go`.
@@ -11,10 +11,10 @@ use sha2::{Digest as _, Sha256};
 use super::bbolt::PageSource;
 use super::error::DatabaseError;
 
-/// The kind of a file, judged by its length.
+/// Whether a file ends in a hash, judged by its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileForm {
-    /// A database as it lies in a data directory, or a saved one whose hash was taken off.
+    /// A database from a data directory, or a saved snapshot whose hash was removed.
     Plain,
     /// A saved snapshot: a database and its hash.
     Saved,
@@ -39,7 +39,8 @@ impl FileForm {
     }
 }
 
-/// Reads all of a saved snapshot and compares it with its hash; a plain database has none.
+/// Reads a saved snapshot completely and verifies its hash. A plain database has no hash and always
+/// passes.
 pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, DatabaseError> {
     let size = source.size();
     let form = FileForm::of(size)?;
@@ -71,6 +72,6 @@ pub fn hash<S: PageSource + ?Sized>(source: &S, bytes: u64) -> Result<[u8; 32], 
 }
 
 const HASH_BYTES: u64 = 32;
-/// No page is smaller, and all are multiples of it.
+/// Every page size is a multiple of this.
 const PAGE_BYTES_UNIT: u64 = 512;
 const BUFFER_BYTES: usize = 1 << 20;

@@ -1,15 +1,16 @@
-//! Writes the database that a standby begins with, from one of its primary. Pure.
+//! Converts a database of the primary into the initial database of a standby, for the `seed`
+//! command. Pure.
 //!
 //! | bucket | contents |
 //! | --- | --- |
-//! | `key` | the primary's records, history included, without leases; then our own keys |
-//! | `authUsers`, `authRoles` | those of the primary |
-//! | `auth` | the primary's revision; requests are not checked |
+//! | `key` | the primary's records with their history, without leases; then etcd-syncer's keys |
+//! | `authUsers`, `authRoles` | copied from the primary |
+//! | `auth` | the primary's auth revision; auth is disabled |
 //! | `meta` | the primary's compact revision |
-//! | the others | nothing: `snapshot restore` names the members, and they agree on a version |
+//! | the others | empty: `snapshot restore` adds the members, which then agree on a version |
 //!
-//! Our own keys are further changes of the primary's last revision, so the standby begins exactly
-//! there. The primary's own keys under reserved names are left out.
+//! etcd-syncer's keys are added as further changes of the primary's last revision, so the standby
+//! starts at exactly that revision. The primary's keys under the reserved prefix are omitted.
 //!
 //! # Source
 //! etcd `etcdutl/snapshot/v3_snapshot.go`, 3.5 to 3.7; `clientv3/snapshot/v3_snapshot.go`, 3.4.
@@ -25,13 +26,12 @@ use super::store::{self, KeyRecord, RecordKey};
 use crate::etcd::ids::Revision;
 use crate::pipeline::reserved;
 
-/// Why a database cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
-    /// The primary's cannot be read.
+    /// The primary's database cannot be read.
     #[error(transparent)]
     Read(#[from] DatabaseError),
-    /// The new one cannot be written.
+    /// The new database cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
@@ -42,11 +42,11 @@ impl From<bbolt::BboltError> for SeedError {
     }
 }
 
-/// Writes the database of a standby to `out`. `contents`: as read from `source`; `own`: our keys
-/// with their values.
+/// Writes the standby's database to `out`. `contents` must have been read from `source`, and `own`
+/// lists etcd-syncer's keys with their values.
 ///
 /// # Errors
-/// [`SeedError`]; the output is then not a valid database.
+/// [`SeedError`]. The output is then not a valid database.
 pub fn write_seed<S: PageSource, W: Write + Seek>(
     source: S,
     contents: &Contents,
@@ -95,7 +95,7 @@ struct Seed<'a, S, W> {
 }
 
 impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
-    /// A bucket of a few keys, ascending.
+    /// Writes a bucket of a few keys, which must be in ascending order.
     fn small(&mut self, name: &str, pairs: &[(&str, &[u8])]) -> io::Result<()> {
         let mut bucket = self.writer.bucket(name);
         for (key, value) in pairs {
@@ -104,7 +104,7 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         bucket.finish()
     }
 
-    /// A bucket as it is.
+    /// Copies a bucket unchanged.
     fn copy(&mut self, name: &str, from: bbolt::Bucket) -> Result<(), SeedError> {
         let mut bucket = self.writer.bucket(name);
         self.walker.walk(from, Order::Key, |element| {
@@ -142,5 +142,5 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
     }
 }
 
-/// etcd makes them where they are missing, and its tools do not.
+/// Written as empty buckets: etcd creates them if they are missing, but its tools do not.
 const EMPTY: [&str; 5] = ["alarm", "cluster", "lease", "members", "members_removed"];

@@ -1,4 +1,4 @@
-//! Converts a database to the resolver's state. Pure.
+//! Converts a database's contents to the primary state from which the resolver continues. Pure.
 
 use super::contents::Contents;
 use super::keys::LiveKey;

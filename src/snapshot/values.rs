@@ -1,4 +1,5 @@
-//! Reads values of keys. Pure over a [`PageSource`].
+//! Reads the values of live keys from their offsets in a [`PageSource`], singly or in bulk, and
+//! computes their digests.
 
 use bytes::Bytes;
 
@@ -24,7 +25,7 @@ pub struct ValueReader<'a, S: ?Sized, T> {
 }
 
 impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
-    /// Each wanted value has a tag, which is returned with it.
+    /// Each requested value has a tag, which is returned with the value.
     #[must_use]
     pub fn new(source: &'a S, mut wanted: Vec<(ValueAt, T)>) -> Self {
         wanted.sort_unstable_by_key(|(at, _)| *at);
@@ -51,14 +52,14 @@ impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
         Ok(Some((name, self.held(at).unwrap_or_default())))
     }
 
-    /// The bytes of a value that the buffer holds.
+    /// Returns a value from the buffer; None if it is not buffered.
     fn held(&self, at: ValueAt) -> Option<&[u8]> {
         let start = as_size(at.offset.checked_sub(self.buffer_at)?);
         let end = start.checked_add(as_size(at.bytes.into()))?;
         self.buffer.get(start..end)
     }
 
-    /// Where the values end that are read together with the next one.
+    /// The end offset of the run of nearby values that is read together with `first`.
     fn run_end(&self, first: ValueAt) -> u64 {
         let mut end = end_of(first);
         for (at, _) in self.wanted.iter().skip(self.next + 1) {
@@ -73,7 +74,7 @@ impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
     }
 }
 
-/// The digests of the values of all keys, in the order of the keys.
+/// Returns the digest of every key's value, in key order.
 pub fn digests<S: PageSource + ?Sized>(
     source: &S,
     keys: &LiveKeys,
@@ -92,7 +93,7 @@ fn end_of(at: ValueAt) -> u64 {
     at.offset.saturating_add(at.bytes.into())
 }
 
-/// A size in memory; where that is too small for a value, reading it fails.
+/// Saturates if `usize` is too small, in which case reading the value fails.
 fn as_size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -1,4 +1,5 @@
-//! Checks that a client connects from an address that its certificate names. The only IO is DNS.
+//! Checks a client's IP address against the subject alternative names in its certificate, as etcd
+//! does on its peer port. The only IO is DNS.
 //!
 //! # Source
 //! etcd `client/pkg/transport/listener_tls.go` checkCertSAN and isHostInDNS.
@@ -10,7 +11,8 @@ use tokio::net::lookup_host;
 use super::certificate::{Certificate, Host};
 
 impl Certificate {
-    /// True also for a certificate that names no host at all.
+    /// True if the certificate lists `seen`, or a name that matches it by forward or reverse DNS. A
+    /// certificate that lists no hosts matches any address.
     pub(super) async fn names_address(&self, seen: IpAddr) -> bool {
         let seen = seen.to_canonical();
         if self.hosts.is_empty() || self.is_for(&seen.to_string()) {
@@ -35,7 +37,7 @@ impl Certificate {
     }
 }
 
-/// Here etcd lets a wildcard stand for any number of labels.
+/// In a reverse lookup, etcd lets a wildcard match any number of labels.
 fn matches_reverse(name: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     match name.strip_prefix('*') {

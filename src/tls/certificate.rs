@@ -1,4 +1,5 @@
-//! The fields of a certificate that decide whether it is accepted. Pure.
+//! A summary of an X.509 certificate (names, validity and serial number), and host name matching.
+//! Pure.
 
 use crate::text::Escape as _;
 use std::fmt;
@@ -15,13 +16,13 @@ use x509_parser::x509::X509Name;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Certificate {
     pub(super) common_name: Option<String>,
-    /// The signer's common name, or its whole name if it has none.
+    /// The issuer's common name, or its full distinguished name if it has none.
     pub(super) issuer: String,
     /// Without leading zeros.
     pub(super) serial: Vec<u8>,
     pub(super) not_before: SystemTime,
     pub(super) not_after: SystemTime,
-    /// Subject alternative names that are hosts.
+    /// The DNS and IP subject alternative names.
     pub(super) hosts: Vec<Host>,
 }
 
@@ -39,7 +40,7 @@ pub enum TlsRole {
 }
 
 impl Certificate {
-    /// None if it is malformed.
+    /// None if the certificate is malformed.
     pub(super) fn read(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         Self::of(&certificate)
@@ -59,8 +60,8 @@ impl Certificate {
         })
     }
 
-    /// Whether it names this host name or address. As in Go, the common name does not count, and
-    /// `*` stands for exactly the first label.
+    /// True if the certificate is valid for this host name or IP address. As in Go, the common name
+    /// is ignored, and `*` matches exactly the first label.
     pub(super) fn is_for(&self, host: &str) -> bool {
         let wanted_address = host.parse::<IpAddr>().ok();
         let name = host.strip_suffix('.').unwrap_or(host);
@@ -81,7 +82,7 @@ impl Certificate {
             })
     }
 
-    /// Whether it has no hosts, and its common name matches this one.
+    /// True if the certificate lists no hosts and its common name matches `host`.
     pub(super) fn is_only_named(&self, host: &str) -> bool {
         let Some(name) = self.common_name.clone().filter(|_| self.hosts.is_empty()) else {
             return false;
@@ -94,7 +95,7 @@ impl Certificate {
         .is_for(host)
     }
 
-    /// Expiry warnings start a tenth of the lifetime ahead, two weeks at most.
+    /// When expiry warnings start: a tenth of the lifetime before expiry, but at most two weeks.
     pub(super) fn warn_from(&self) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.not_before);
         let ahead = (lifetime.unwrap_or_default() / 10).min(WARN_AHEAD_MAX);
@@ -104,7 +105,7 @@ impl Certificate {
 
 const WARN_AHEAD_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// Serial numbers are integers, and some are written with more zeros than others.
+/// Strips leading zeros, so that different encodings of a serial number compare equal.
 pub(super) fn without_zeros(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     serial.get(zeros..).unwrap_or_default()
@@ -116,7 +117,7 @@ fn common_name(name: &X509Name<'_>) -> Option<String> {
     last.as_str().ok().map(str::to_owned)
 }
 
-/// Limited to the years 1970 to 9999, which can be printed.
+/// Clamped to the years 1970 to 9999, which can be formatted.
 fn time(time: ASN1Time) -> SystemTime {
     const END_OF_9999: u64 = 253_402_300_799;
     let seconds = u64::try_from(time.timestamp()).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! The rustls configuration of one handshake. Sessions are never resumed, as they would keep old
-//! certificates in use. Pure.
+//! Builds the rustls client or server configuration for one handshake. Session resumption is
+//! disabled, because it would keep replaced certificates in use. Pure.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! Diagnoses a failed connection. IO.
+//! Diagnoses a failed handshake or a connection that the server closed, so that the error states
+//! the cause and the remedy. May reconnect to the server to find out.
 //!
 //! # Source
-//! etcd `client/pkg/transport/listener_tls.go` checkCertSAN: a member finishes the handshake and
-//! then hangs up on a client whose certificate does not name the address that it comes from.
+//! etcd `client/pkg/transport/listener_tls.go` checkCertSAN: a member completes the handshake, and
+//! then closes the connection if the client's certificate does not list the client's address.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,13 +26,13 @@ use super::link::TlsSettings;
 use super::probe::{speaks_http, speaks_only_http1, speaks_tls};
 use super::verifier::Verifier;
 
-/// The two ends of a connection.
+/// What is known about both ends of a connection, kept for diagnosing a failure.
 #[derive(Debug)]
 pub(super) struct Ends {
     pub(super) who: String,
-    /// None without TLS.
+    /// The local settings and certificates; None without TLS.
     ours: Option<(Arc<TlsSettings>, Arc<Material>)>,
-    /// The name that the server's certificate must have.
+    /// The host name that the server's certificate must be valid for.
     host: Option<ServerName<'static>>,
     local: Option<IpAddr>,
     remote: Option<SocketAddr>,
@@ -56,7 +57,8 @@ impl Ends {
         }
     }
 
-    /// Explains a failed handshake. `role` is ours; `found` is the fault in their certificate.
+    /// Explains a failed handshake. `role` is the local role, and `found` is the problem that the
+    /// verifier found in the remote certificate.
     pub(super) fn explain(
         &self,
         error: io::Error,
@@ -86,7 +88,8 @@ impl Ends {
         ConnectionError::Other { who, why }
     }
 
-    /// The other end refused our certificate, and its alert gives little detail.
+    /// Explains why the remote end rejected the local certificate. Its alert has little detail, so
+    /// the certificate is checked locally.
     fn refused(&self, alert: AlertDescription, role: TlsRole) -> ConnectionError {
         let who = self.who.clone();
         let Some((settings, material)) = &self.ours else {
@@ -108,7 +111,8 @@ impl Ends {
         }
     }
 
-    /// A server broke off the handshake, with this error.
+    /// Explains a failed handshake with a server, and probes for plain HTTP if the cause is
+    /// unclear.
     pub(super) async fn broke_off(
         &self,
         error: io::Error,
@@ -124,7 +128,7 @@ impl Ends {
         explained
     }
 
-    /// A server closed the connection before its first response.
+    /// Explains why a server closed the connection before its first response.
     pub(super) async fn closed(self, error: Option<io::Error>, is_grpc: bool) -> ConnectionError {
         if let Some(error) = error {
             let explained = self.explain(error, None, TlsRole::Client);
@@ -145,7 +149,7 @@ impl Ends {
             if speaks_tls(remote).await {
                 return Some(ConnectionError::TlsServer { who });
             }
-            // Its HTTP/1 response is lost if we keep sending, so ask again.
+            // A peer port's HTTP/1 response is lost if the client keeps sending, so probe again.
             let is_peer_port = is_grpc && speaks_only_http1(remote).await;
             return is_peer_port.then_some(ConnectionError::PeerPort { who });
         };
@@ -164,8 +168,8 @@ impl Ends {
         })
     }
 
-    /// The server sends its alert right after the handshake, but the alert is lost if we are
-    /// sending. So connect again and only listen.
+    /// Reconnects without sending data, to receive the server's TLS alert. The server sends the
+    /// alert right after the handshake, and it is lost if the client is already sending.
     async fn refused_again(
         &self,
         settings: &TlsSettings,
@@ -181,7 +185,8 @@ impl Ends {
     }
 }
 
-/// Alerts of Go, which says "bad certificate" of nearly everything, and of others.
+/// True for alerts that reject a certificate. Go sends "bad certificate" for nearly every cause;
+/// other TLS libraries are more specific.
 fn is_about_certificates(alert: AlertDescription) -> bool {
     [
         AlertDescription::NoCertificate,

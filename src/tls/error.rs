@@ -1,4 +1,4 @@
-//! Why a connection failed. Pure.
+//! Connection errors, with messages that tell the operator what to change. Pure.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use rustls::AlertDescription;
 use super::fault::Fault;
 use crate::text::Escape as _;
 
-/// `who` is the other end, as host and port or as address.
+/// `who` is the remote end, as host and port or as an IP address.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
     #[error("cannot resolve {host}: {why}")]
@@ -25,7 +25,8 @@ pub enum ConnectionError {
         name: String,
         fault: Fault,
     },
-    /// We find nothing wrong with it.
+    /// The remote end rejected the local certificate, although local checks find no problem with
+    /// it.
     #[error("{who} refuses {name} ({alert:?}): it must trust {}, the CA that signed it", issuer.in_quotes())]
     OursNotTrusted {
         who: String,

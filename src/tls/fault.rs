@@ -1,4 +1,4 @@
-//! The faults of a certificate, and their messages. Pure.
+//! The reasons for rejecting a certificate, and their messages. Pure.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,15 +7,15 @@ use std::time::SystemTime;
 use super::certificate::{Host, TlsRole};
 use crate::text::Escape as _;
 
-/// Why a certificate is refused. Shown after the name of the certificate: "our certificate
-/// /x/tls.crt expired at ..".
+/// Why a certificate is rejected. The message follows the certificate's description: "our
+/// certificate /x/tls.crt expired at ..".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("expired at {}: renew it", shown(*at))]
     Expired { at: SystemTime },
     #[error("is not valid before {}, and here it is {}: compare the clocks", shown(*from), shown(*now))]
     NotYetValid { from: SystemTime, now: SystemTime },
-    /// `trusted` names the CA file and its option.
+    /// `trusted` is the CA file's option and path.
     #[error(
         "is signed by {}, which is not among the CAs in {trusted}: add that CA to the \
          file, or have the certificate signed by one of them",
@@ -27,7 +27,7 @@ pub enum Fault {
         list(named)
     )]
     WrongHost { wanted: String, named: Vec<Host> },
-    /// A member accepts a client only from an address that the client's certificate names.
+    /// A member accepts a peer only from an address that the peer's certificate lists.
     #[error(
         "is for {}, but we are seen at {seen}: issue one that names {seen} too",
         list(named)
@@ -63,7 +63,7 @@ pub(super) fn list(hosts: &[Host]) -> String {
     hosts.join(", ")
 }
 
-/// As `openssl x509 -serial` prints it.
+/// Formats a serial number as `openssl x509 -serial` does.
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }

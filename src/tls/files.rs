@@ -1,4 +1,5 @@
-//! Reads the files of a link: our certificate and key, the CAs and the revocation list. IO.
+//! Reads and parses the TLS files of a link: the local certificate and key, the trusted CAs and the
+//! revocation list.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -39,20 +40,20 @@ pub enum FilesError {
 pub(super) struct Material {
     pub(super) own: Option<Own>,
     pub(super) trust: Option<Trust>,
-    /// Certificates to watch for expiry, each with its name in messages.
+    /// Certificates to monitor for expiry, each with its description for messages.
     pub(super) dated: Vec<(String, Certificate)>,
 }
 
-/// Our own certificate.
+/// The certificate and key that etcd-syncer presents.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
-    /// As messages name it: "our certificate /x/tls.crt".
+    /// The description for messages: "our certificate /x/tls.crt".
     pub(super) name: String,
     pub(super) certificate: Certificate,
     pub(super) key: Arc<CertifiedKey>,
 }
 
-/// More than any certificate needs; guards against endless files.
+/// More than any certificate needs. Guards against endless files such as devices.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Material {
@@ -71,7 +72,8 @@ impl Material {
             (Some(path), Some(bytes)) => {
                 let option = settings.link.options().trusted_ca;
                 let roots = certificates(option, path, bytes)?;
-                // Only the CA that expires last matters: old ones may stay in the file.
+                // Only the CA that expires last is monitored, since expired CAs may remain in the
+                // file.
                 let name = format!("the CA in {}", path.display());
                 let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
                 dated.extend(last);
@@ -103,7 +105,7 @@ impl PemFiles {
         })
     }
 
-    /// Tells whether a file has changed.
+    /// A hash of all files' contents, to detect changes.
     pub(super) fn digest(&self) -> u128 {
         let mut digest = xxhash_rust::xxh3::Xxh3::new();
         for file in [&self.cert, &self.key, &self.trusted_ca, &self.revoked] {
@@ -130,8 +132,8 @@ fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
     Ok(bytes)
 }
 
-/// A path for messages. A path that does not exist and starts with neither a slash nor a dot is
-/// hidden: it may be the content of a key file.
+/// Formats a path for messages. A path that does not exist and starts with neither a slash nor a
+/// dot is hidden, because the operator may have passed a key's content instead of its path.
 pub fn shown(path: &Path) -> String {
     let text = path.display().to_string();
     if path.exists() || text.starts_with(['/', '.']) && !text.contains('\n') {
@@ -149,7 +151,7 @@ fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesEr
     }
 }
 
-/// The library's own messages quote the file.
+/// Describes a PEM error. The library's own messages quote the file, which may contain a key.
 fn malformed(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a line that begins with -----END is missing",
@@ -160,8 +162,8 @@ fn malformed(error: &pem::Error) -> &'static str {
     }
 }
 
-/// PEM in which every block begins a line. `cat` joins files that lack a final newline into one
-/// line, and Windows begins them with a byte-order mark; the library would skip such blocks.
+/// Normalizes PEM so that every block starts on a new line; the library would skip other blocks.
+/// `cat` joins two lines if a file has no final newline, and Windows tools add a byte-order mark.
 fn separated(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem).replace('\u{feff}', "");
     let lines = text.split_inclusive('\n').map(|line| {
@@ -196,7 +198,7 @@ fn named<'a>(
 }
 
 impl Own {
-    /// A self-signed certificate, for peers that do not verify it.
+    /// Generates a self-signed certificate, for peers that do not verify it.
     pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
         let failed = |why: String| FilesError::Generate { link, why };
         let made = rcgen::generate_simple_self_signed([env!("CARGO_PKG_NAME").to_owned()]);
@@ -253,7 +255,7 @@ fn trust(
     revoked: Option<&[u8]>,
 ) -> Result<Trust, FilesError> {
     let option = settings.link.options().trusted_ca;
-    // A bundle may hold some that are of no use here.
+    // A CA bundle may contain unusable certificates. They are ignored unless all are unusable.
     let malformed = roots
         .iter()
         .filter(|der| Parsed::new(der).is_none())
@@ -285,7 +287,7 @@ fn trust(
     })
 }
 
-/// Serial numbers in revocation lists, which may be in PEM or not.
+/// Returns the serial numbers in a revocation list file, which may be PEM or DER.
 fn serials(
     option: &'static str,
     path: &Path,

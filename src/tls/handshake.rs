@@ -1,4 +1,5 @@
-//! Turns a TCP connection into a TLS one, in either direction. IO.
+//! Performs the client or server TLS handshake on a TCP connection, with the link's current
+//! certificates.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use super::store::Tls;
 use super::verifier::Verifier;
 
 impl Tls {
-    /// `protocol` is for ALPN. The server may still refuse our certificate at the first read.
+    /// `protocol` is the ALPN protocol. Even after success, the first read may report that the
+    /// server rejected the client certificate.
     pub(super) async fn connect(
         &self,
         tcp: TcpStream,

@@ -1,6 +1,8 @@
-//! The HTTP/1 client: one connection for each request, unless the caller keeps one open. IO.
+//! A minimal HTTP/1 client for etcd's peer ports and etcd-syncer's status port. Each request opens
+//! a connection, unless the caller keeps one open.
 //!
-//! No pool (members close a connection that idles for five seconds), no redirects, no proxies.
+//! There is no connection pool (members close a connection that is idle for five seconds), and no
+//! support for redirects or proxies.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{ConnectionError, Stream, Target, Tls, UrlError};
 
-/// Largest read from a connection; also bounds the head of a response.
+/// The largest read from a connection, which also limits the size of a response's headers.
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +27,7 @@ pub enum HttpError {
     Url(#[from] UrlError),
     #[error(transparent)]
     Connect(#[from] ConnectionError),
-    /// The connection broke, or does not carry HTTP.
+    /// The connection broke, or the server does not speak HTTP.
     #[error("the request failed")]
     Exchange(#[from] hyper::Error),
     #[error("cannot write a request header")]
@@ -44,7 +46,7 @@ pub struct HttpCall {
     pub body: Bytes,
 }
 
-/// A response whose body is still to be read. Dropping it closes the connection.
+/// A response whose body has not been read yet. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Exchange {
     pub response: Response<Incoming>,
@@ -66,7 +68,7 @@ impl HttpCall {
         }
     }
 
-    /// Sends the request and waits for the head of the response, all within `limit`.
+    /// Sends the request and waits for the response headers, all within `limit`.
     pub async fn open(
         self,
         tls: Option<&Tls>,
@@ -87,7 +89,7 @@ impl HttpCall {
         Ok(self.send_first(tls, url, limit, limit_bytes).await?.0)
     }
 
-    /// The same, and keeps the connection for further requests.
+    /// Like `send`, but also returns the connection for further requests.
     pub async fn send_first(
         self,
         tls: Option<&Tls>,
@@ -110,7 +112,8 @@ impl HttpCall {
             .max_buf_size(RECEIVE_BUFFER_BYTES)
             .handshake(TokioIo::new(stream.with_write_timeout()))
             .await?;
-        // Queue the request first: a connection reports why it broke only to a pending request.
+        // Queue the request before starting the connection's task: hyper reports why a connection
+        // broke only to a pending request.
         let answering = sender.send_request(self.request(&target)?);
         let connection = HttpConnection {
             target,
@@ -144,7 +147,8 @@ impl Exchange {
 pub struct HttpConnection {
     target: Target,
     sender: SendRequest<Full<Bytes>>,
-    /// Its error also shows in the response or the body.
+    /// Drives the connection. Its result is not needed, because errors also surface in the response
+    /// or the body.
     _task: AbortOnDropHandle<hyper::Result<()>>,
 }
 
@@ -174,7 +178,8 @@ async fn within<T>(
     done.unwrap_or(Err(HttpError::Timeout { waited: limit }))
 }
 
-/// Memory grows as bytes arrive, regardless of the announced length.
+/// Reads the body up to `limit_bytes`. Memory grows as data arrives, regardless of the announced
+/// length.
 async fn read(response: Response<Incoming>, limit_bytes: usize) -> Result<Reply, HttpError> {
     let (head, mut body) = response.into_parts();
     let mut whole = BytesMut::new();

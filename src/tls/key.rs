@@ -1,6 +1,6 @@
-//! Pairs our certificate with its private key. Pure.
+//! Loads the local private key and checks that it matches the certificate. Pure.
 //!
-//! rustls would do that itself, but reads neither X.509 v1 certificates nor P-521 keys.
+//! rustls can do this itself, but supports neither X.509 v1 certificates nor P-521 keys.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) enum KeyError {
     Mismatch,
 }
 
-/// `chain` begins with the certificate of `key`.
+/// The first certificate of `chain` must be the one for `key`.
 pub(super) fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -41,7 +41,7 @@ pub(super) fn certified(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Its `Debug` does not show the key.
+/// A P-521 signing key. The derived `Debug` does not reveal the key.
 #[derive(Clone, Debug)]
 struct P521(p521::ecdsa::SigningKey);
 

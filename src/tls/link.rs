@@ -1,10 +1,10 @@
-//! The links that can use TLS, and their settings. Pure.
+//! The kinds of connection (links) that have their own TLS options, and the settings of each. Pure.
 
 use std::path::PathBuf;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
-    /// Between the primary's members and us, in both directions.
+    /// Between the primary's members and the learner, in both directions.
     Peer,
     /// To the primary's client URLs.
     Primary,
@@ -12,7 +12,7 @@ pub enum Link {
     Standby,
     /// To the standby's peer URLs.
     StandbyPeer,
-    /// To our own status address.
+    /// To etcd-syncer's status port.
     Status,
     ZooKeeper,
 }
@@ -93,25 +93,25 @@ impl Link {
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
     pub link: Link,
-    /// Our certificate and its key, which may be one file.
+    /// The local certificate and its key, which may be in the same file.
     pub pair: Option<Pair>,
-    /// Without CAs, clients are not asked for a certificate, and servers are not verified.
+    /// Without trusted CAs, no client certificate is requested, and servers are not verified.
     pub trusted_ca: Option<PathBuf>,
     pub revoked: Option<PathBuf>,
     /// If not empty, only certificates with one of these common names are accepted.
     pub allowed_names: Vec<String>,
     /// If not empty, only certificates for one of these hosts are accepted.
     pub allowed_hosts: Vec<String>,
-    /// Refuse a peer whose certificate does not name its address, rather than log a warning.
+    /// Reject a peer whose certificate does not list its address, instead of logging a warning.
     pub verifies_client_address: bool,
-    /// The host that servers' certificates are for, if not the one in their URL.
+    /// The host name to verify in servers' certificates, if it differs from the host in their URL.
     pub server_name: Option<String>,
-    /// The host in our own URL, for which our certificate must be.
+    /// The host in etcd-syncer's advertised URL, for which the local certificate must be valid.
     pub our_host: Option<String>,
     pub min_version: MinVersion,
 }
 
-/// `cert` holds the certificate followed by its chain.
+/// The paths of a certificate and its key. `cert` contains the certificate followed by its chain.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: PathBuf,

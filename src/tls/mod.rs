@@ -1,12 +1,15 @@
-//! Connections with and without TLS, and HTTP/1 over them.
+//! TCP and TLS connections for all of etcd-syncer's clients and servers. The directory contains
+//! certificate loading and reloading, verification by Go's rules, the diagnosis of failed
+//! connections, and a small HTTP/1 client and server.
 //!
 //! ```text
-//! files --> Material (our certificate, whom we trust) --> one handshake --> Stream
-//!   ^                                                          |
-//!   +-- read again when they change (Tls)                      +--> ConnectionError
+//! files --> Material (local certificate, trusted CAs) --> one handshake --> Stream
+//!   ^                                                         |
+//!   +-- reloaded when they change (Tls)                       +--> ConnectionError
 //! ```
 //!
-//! Deliberately absent: session resumption, and the system's CAs (trust is always explicit).
+//! Session resumption and the system's CA store are deliberately not used: trust is always
+//! explicit.
 
 mod address;
 mod certificate;

@@ -1,4 +1,5 @@
-//! Checks our own certificate the way the other ends will. The only IO is DNS.
+//! Checks etcd-syncer's own certificate as the remote end will, to report problems in advance or to
+//! explain a rejection. The only IO is DNS.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -13,7 +14,8 @@ use super::store::Tls;
 use super::trust::Presenter;
 
 impl Tls {
-    /// Checks our certificate as that of a client at `seen_at`, and of a server at our own URL.
+    /// Checks the local certificate as a client certificate for the address `seen_at`, and as a
+    /// server certificate for the advertised URL. Returns a description of the first problem.
     pub async fn check_ours(&self, seen_at: Option<IpAddr>) -> Option<String> {
         let material = self.current().await;
         let own = material.own.as_ref()?;
@@ -30,7 +32,7 @@ impl Tls {
 }
 
 impl Material {
-    /// Ignores faults of the CA: the other ends may trust other CAs than we do.
+    /// Ignores problems with the CA, because the remote end may trust different CAs.
     pub(super) fn check_ours(
         &self,
         settings: &TlsSettings,
@@ -50,7 +52,8 @@ impl Material {
 }
 
 impl Own {
-    /// Members let a client in only from an address that its certificate names, if it names any.
+    /// If a peer's certificate lists any hosts, members accept the peer only from a matching
+    /// address.
     pub(super) async fn check_address(&self, seen: IpAddr) -> Option<Fault> {
         let is_named = self.certificate.names_address(seen).await;
         (!is_named).then(|| Fault::WrongAddress {

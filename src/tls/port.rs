@@ -1,4 +1,5 @@
-//! Serves HTTP on a port, with limits so that no client can exhaust it. IO.
+//! The HTTP/1 server for the peer port and the status port, with limits so that no client can
+//! exhaust it.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -22,38 +23,38 @@ use super::link::Link;
 use super::store::Tls;
 use super::stream::Stream;
 
-/// Longest time for a handshake, and then for the head of the request. There is one request for
-/// each connection, so none idles.
+/// Timeout for the handshake, and again for the request headers. Each connection serves one
+/// request, so none is ever idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Largest head of a request and largest read, in bytes.
+/// The maximum size of a request's headers, and of one read.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 
 const HEADERS_MAX: usize = 64;
 
-/// Time to flush answers at shutdown. A lost acknowledgement can cost a snapshot, since the leader
-/// resumes at the last one it got.
+/// Time to flush responses at shutdown. A lost acknowledgement can cost a snapshot, since the
+/// leader resumes from the last one that it received.
 const FLUSH_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Wait after an accept that failed, which happens when files run out.
+/// Delay after a failed accept, which happens when file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Maximum addresses whose last error is remembered.
+/// The maximum number of addresses whose last error is remembered.
 const REFUSALS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct Port {
     listener: TcpListener,
-    /// The option that names the address.
+    /// The option that sets the listen address, for log messages.
     name: &'static str,
     tls: Option<Tls>,
-    /// One address may use half of them.
+    /// A single address may use at most half of this limit.
     connections_max: usize,
     open: Mutex<HashMap<IpAddr, usize>>,
     refused: AtomicU64,
-    /// The last error of each address, so that it is logged once.
+    /// The last error of each address, so that a repeated error is logged once.
     refusals: Mutex<HashMap<IpAddr, String>>,
-    /// Addresses and the hosts of their certificates that were compared only to log a warning.
+    /// The pairs of address and certificate hosts that were already checked in warn-only mode.
     compared: Mutex<HashSet<(IpAddr, String)>>,
 }
 
@@ -77,13 +78,13 @@ impl Port {
         }
     }
 
-    /// How many connections there are.
+    /// The number of open connections.
     #[must_use]
     pub fn open(&self) -> usize {
         lock(&self.open).values().sum()
     }
 
-    /// Connections closed because of the limit.
+    /// The number of connections that were rejected because of the connection limit.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
@@ -95,10 +96,10 @@ impl Port {
         lock(&self.refusals).values().cloned().collect()
     }
 
-    /// Accepts connections until `ended`.
+    /// Accepts connections until `ended` is cancelled.
     ///
     /// # Cancel safety
-    /// Connections accepted go on in tasks of `tasks`.
+    /// Accepted connections continue in their own tasks in `tasks`.
     pub async fn serve<S, B>(
         self: Arc<Self>,
         service: S,
@@ -177,7 +178,7 @@ impl Port {
         Ok(())
     }
 
-    /// Logs a connection error unless it is a repeat.
+    /// Logs a connection error, unless it repeats the last error of this address.
     fn refuse(&self, address: IpAddr, why: String) {
         let mut refusals = lock(&self.refusals);
         if refusals.len() >= REFUSALS_MAX {
@@ -197,8 +198,8 @@ struct ConnectionSlot {
 }
 
 impl ConnectionSlot {
-    /// None if there are too many connections, in all or from this address: one that floods us
-    /// must not keep the others out.
+    /// None if there are too many connections in total or from this address. A client that floods
+    /// the port must not lock out the others.
     fn take(port: &Arc<Port>, address: IpAddr) -> Option<Self> {
         let mut open = lock(&port.open);
         let in_all: usize = open.values().sum();

@@ -1,4 +1,5 @@
-//! Detects which protocol a server speaks. IO.
+//! Probes whether a server speaks TLS, plain HTTP or only HTTP/1, to diagnose a URL with the wrong
+//! scheme or port.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,12 +29,12 @@ pub(super) async fn speaks_http(server: SocketAddr) -> bool {
     ask(server, b"GET /version HTTP/1.0\r\n\r\n").await == Some(b'H')
 }
 
-/// True if it answers the HTTP/2 preface in HTTP/1, as peer ports do.
+/// True if the server responds to the HTTP/2 preface in HTTP/1, as etcd's peer ports do.
 pub(super) async fn speaks_only_http1(server: SocketAddr) -> bool {
     ask(server, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await == Some(b'H')
 }
 
-/// The first byte of the answer.
+/// Sends `question` over a new connection, and returns the first byte of the response.
 async fn ask(server: SocketAddr, question: &[u8]) -> Option<u8> {
     let mut tcp = TcpStream::connect(server).await.ok()?;
     tcp.write_all(question).await.ok()?;

@@ -1,12 +1,13 @@
-//! The certificates of a link, read again whenever a file has changed. IO.
+//! Keeps a link's current certificates, reloads them when the files change, and warns before they
+//! expire.
 //!
 //! ```text
-//! each handshake, the clock --> read the files --same--> the current certificates
-//!                                  +--new and valid--> replace the current ones
-//!                                  +--unusable, or not valid yet--> the current ones, and why
+//! each handshake, a timer --> read the files --unchanged--> keep the current certificates
+//!                                +--changed and valid--> replace them
+//!                                +--unusable or not yet valid--> keep them, raise an alarm
 //! ```
 //!
-//! Files are told apart by their content, so it does not matter how they were replaced.
+//! Changes are detected by content, so it does not matter how the files were replaced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -15,7 +16,7 @@ use super::fault::{Fault, shown};
 use super::files::{FilesError, Material, Own, PemFiles};
 use super::link::{Link, TlsSettings};
 
-/// The certificates of a link. Clones share them.
+/// The TLS settings and current certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub(super) settings: Arc<TlsSettings>,
@@ -27,16 +28,16 @@ struct TlsState {
     material: Arc<Material>,
     digest: u128,
     read_at: Instant,
-    /// Why newer files are not used, and since when.
+    /// Why the changed files cannot be used, and since when.
     unusable: Option<(String, Instant)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsView {
     pub link: Link,
-    /// Whether certificates of the other end are verified.
+    /// Whether the remote end's certificates are verified.
     pub is_verified: bool,
-    /// When the first of the certificates expires.
+    /// The earliest expiry among the monitored certificates.
     pub expires: Option<SystemTime>,
     pub alarm: Option<Alarm>,
 }
@@ -44,20 +45,21 @@ pub struct TlsView {
 /// A certificate problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
-    /// True if new connections fail already.
+    /// True if a certificate has expired, so that new connections already fail.
     pub is_late: bool,
     pub text: String,
 }
 
 /// Minimum time between reads of the files.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the files are checked without handshakes.
+/// How often the files are checked when there are no handshakes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
-/// Certificate and key are replaced one after the other, and briefly do not match.
+/// Grace period before unusable files raise an alarm. The certificate and the key are replaced one
+/// after the other, and briefly do not match.
 const REPLACING: Duration = Duration::from_secs(3);
 
 impl Tls {
-    /// Reads the files of a link for the first time. Certificates may have expired.
+    /// Loads a link's files for the first time. Expired certificates are not an error here.
     pub fn load(settings: TlsSettings) -> Result<Self, FilesError> {
         let files = PemFiles::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
@@ -77,7 +79,7 @@ impl Tls {
     }
 
     fn state(&self) -> MutexGuard<'_, TlsState> {
-        // Holders only assign fields, so poisoning is harmless.
+        // Poisoning is harmless: lock holders only assign fields.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -85,7 +87,7 @@ impl Tls {
         let is_due = self.state().read_at.elapsed() >= READ_INTERVAL;
         if is_due && !self.settings.has_no_files() {
             let this = self.clone();
-            // After a panic the old certificates stay in use.
+            // If the reload panics, the old certificates remain in use.
             let _ = tokio::task::spawn_blocking(move || this.read_again()).await;
         }
         Arc::clone(&self.state().material)
@@ -100,7 +102,7 @@ impl Tls {
         state.unusable = unusable.map(|why| (why, since.unwrap_or_else(Instant::now)));
     }
 
-    /// Switches to the new files, or says why they are unusable.
+    /// Switches to the new files if they changed, or returns why they are unusable.
     fn replace(
         &self,
         state: &mut TlsState,
@@ -122,7 +124,7 @@ impl Tls {
         Ok(())
     }
 
-    /// The common name of our certificate: the user that it logs in.
+    /// The local certificate's common name, which etcd uses as the user name.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
         let material = Arc::clone(&self.state().material);

@@ -1,4 +1,5 @@
-//! A connection with or without TLS that diagnoses a failure before the first response. IO.
+//! A TCP stream with optional TLS, which all clients and servers use. If an outgoing connection
+//! fails before the first response, the stream diagnoses the cause and returns it as the error.
 
 use std::fmt;
 use std::io;
@@ -20,25 +21,26 @@ use super::probe::{ALERT, HANDSHAKE};
 use super::store::Tls;
 use super::target::Target;
 
-/// The same as etcd members use.
+/// The write timeout that etcd members use on peer connections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Stream {
     inner: Inner,
     beginning: Beginning,
     refusal: Refusal,
-    /// The server, if it is to speak gRPC.
+    /// The server's host and port, if the connection is for gRPC.
     grpc_server: Option<String>,
     has_write_timeout: bool,
     write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
-/// Why the server refused a connection, for callers whose library only reports it as closed.
+/// Why the server rejected a connection, for callers whose library reports only that it was closed.
 pub type Refusal = Arc<OnceLock<String>>;
 
 type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// The start of an outgoing connection. A refusal arrives in place of the first response.
+/// The state of an outgoing connection until the first response, in place of which a rejection may
+/// arrive.
 enum Beginning {
     Over,
     Waiting(Box<Ends>),
@@ -57,13 +59,13 @@ impl Stream {
         }
     }
 
-    /// Makes writes fail once the other end has stopped reading.
+    /// Makes a write fail if it is blocked for too long because the remote end has stopped reading.
     pub(super) fn with_write_timeout(mut self) -> Self {
         self.has_write_timeout = true;
         self
     }
 
-    /// `protocol` is for ALPN.
+    /// `protocol` is the ALPN protocol.
     pub async fn connect(
         target: &Target,
         tls: Option<&Tls>,
@@ -140,8 +142,8 @@ impl Stream {
     }
 }
 
-/// `TCP_USER_TIMEOUT`. The system default is about 15 minutes, and a firewall that has forgotten a
-/// connection drops its packets silently.
+/// The value of `TCP_USER_TIMEOUT`. The system default is about 15 minutes, which is too long when
+/// a firewall has dropped a connection's state and silently discards its packets.
 const UNACKNOWLEDGED_MAX_MS: u32 = 20_000;
 
 fn set_up(tcp: &TcpStream) -> io::Result<()> {
@@ -181,7 +183,8 @@ impl Stream {
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Reports an error, or the end of the stream. Before the first response, diagnoses it first.
+    /// Returns an error, or an unexpected end of the stream if `error` is None. Before the first
+    /// response, diagnoses the cause first.
     fn fail<T>(&mut self, cx: &mut Context<'_>, error: Option<io::Error>) -> Poll<io::Result<T>> {
         match std::mem::replace(&mut self.beginning, Beginning::Over) {
             Beginning::Waiting(ends) => {
@@ -231,7 +234,7 @@ impl AsyncRead for Stream {
         if first == Some(b'H')
             && let Some(who) = this.grpc_server.take()
         {
-            // An HTTP/1 response, as peer ports send.
+            // An HTTP/1 response to a gRPC client indicates a peer port.
             let _known = this
                 .refusal
                 .set(ConnectionError::PeerPort { who }.to_string());

@@ -1,8 +1,8 @@
-//! Reads the URLs of servers. Pure.
+//! Parses a server's URL into its host, port and whether it uses TLS. Pure.
 
 use hyper::Uri;
 
-/// Where a server listens, and whether it speaks TLS there.
+/// A parsed `http://` or `https://` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub host: String,
@@ -30,7 +30,7 @@ pub enum UrlError {
 
 impl Target {
     pub fn parse(url: &str) -> Result<Self, UrlError> {
-        // A password may hold a slash, so it is looked for everywhere.
+        // A password may contain a slash, so look for `@` in the whole URL.
         if url.contains('@') {
             return Err(UrlError::Login);
         }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_name_host_port_and_protection() {
+    fn urls_are_parsed_into_host_port_and_tls() {
         let cases = [
             ("http://10.0.0.1:2380", "10.0.0.1", 2380, false),
             ("https://etcd-0.etcd:2380/", "etcd-0.etcd", 2380, true),

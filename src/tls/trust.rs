@@ -1,5 +1,6 @@
-//! Decides whether a certificate is accepted: the other end's in a handshake, or our own, as the
-//! other end would. Pure: the time is an argument.
+//! Decides whether a certificate is accepted, by its chain, host name, revocation and the allow
+//! lists. Used for the remote certificate in a handshake, and for the self-check of the local one.
+//! The caller passes the time, so there is no IO.
 //!
 //! # Source
 //! etcd `client/pkg/transport/listener.go` baseConfig, for the allowed names and hosts;
@@ -18,7 +19,7 @@ use crate::text::Escape as _;
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Vec<CertificateDer<'static>>,
-    /// The file with the CAs and its option, as messages name them.
+    /// The CA file's option and path, for messages.
     pub(super) trusted: String,
     pub(super) revoked: Revoked,
     pub(super) allowed_names: Vec<String>,
@@ -30,11 +31,11 @@ pub(super) struct Trust {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Presenter<'a> {
     Client,
-    /// A server that was connected to under this name.
+    /// A server, with the host name that the client used for it.
     Server(&'a ServerName<'a>),
 }
 
-/// Serial numbers, and the file that lists them.
+/// The revoked serial numbers, and the path of the revocation list.
 #[derive(Debug, Default)]
 pub(super) struct Revoked {
     pub(super) serials: BTreeSet<Vec<u8>>,
@@ -42,7 +43,7 @@ pub(super) struct Revoked {
 }
 
 impl Trust {
-    /// Checks a certificate and those of its signers, which follow it.
+    /// `chain` is the presented certificate followed by its intermediate CAs.
     pub(super) fn check(
         &self,
         chain: &[CertificateDer<'_>],
@@ -67,7 +68,7 @@ impl Trust {
             now,
         };
         x509::verify(leaf, intermediates, &rules)?;
-        // Name constraints are not applied to a common name, so it must not get around them.
+        // Name constraints do not apply to a common name, so matching by it could bypass them.
         let by_common_name = self.accepts_common_name
             && !roots
                 .iter()

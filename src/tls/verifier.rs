@@ -1,5 +1,6 @@
-//! Applies [`Trust`] to one handshake, and keeps the fault, because rustls reports only its kind.
-//! Pure but for the clock.
+//! Implements rustls's certificate verifier traits with [`Trust`], for one handshake. Stores the
+//! detailed reason for a rejection, because rustls reports only its kind. Reads the clock, but does
+//! no IO.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
@@ -16,7 +17,7 @@ use super::files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
 
-/// Verifies the other end of one connection.
+/// Verifies the remote end of one connection.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) material: Arc<Material>,
@@ -54,8 +55,8 @@ impl Verifier {
             .map_err(|fault| self.refuse(fault))
     }
 
-    /// A signature proves that the other end has the key of its certificate. That is worth nothing
-    /// if any certificate will do.
+    /// Verifies the handshake signature, which proves that the remote end has its certificate's
+    /// private key. Skipped without trusted CAs, since any certificate is accepted then.
     fn signed(
         &self,
         version: ProtocolVersion,
@@ -77,7 +78,7 @@ impl Verifier {
     }
 }
 
-/// Selects the alert that the other end receives.
+/// Selects the TLS alert that the remote end receives.
 fn told(fault: &Fault) -> CertificateError {
     match fault {
         Fault::Expired { .. } => CertificateError::Expired,
@@ -134,7 +135,8 @@ impl ClientCertVerifier for Verifier {
         self.trust().is_some()
     }
 
-    /// Without hints a client presents any certificate it has, so that we can name its fault.
+    /// Sends no CA hints, so that a client presents whichever certificate it has, and the error can
+    /// report what is wrong with that certificate.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

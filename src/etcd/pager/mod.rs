@@ -1,17 +1,17 @@
-//! Plans the requests that read a key range in pages. Pure.
+//! Plans the requests that read a large key range in pages. The caller sends them. Pure.
 //!
-//! etcd counts every key up to the end of the requested range, whatever the limit. Requesting
-//! "the next page of everything that is left" therefore costs it quadratic time. The pager gives
-//! each request an end that is only a few pages away.
+//! etcd counts every key up to the end of the requested range, whatever the limit. Always
+//! requesting the next page of the whole remaining range therefore takes the server quadratic time.
+//! The pager ends each request only a few pages ahead of the cursor.
 //!
 //! # Algorithm
-//! Keys are treated as fractions in base 256. A request reaches as far ahead of the cursor as the
-//! last four pages reached behind it, so nothing is assumed about the alphabet or the prefixes. If
-//! the page comes back short, the next request looks back four times as far, and so on until the
-//! history is exhausted and the end of the range is used. A range of up to four pages thus takes no
-//! extra request.
+//! Keys are treated as fractions in base 256. A request extends as far ahead of the cursor as the
+//! last four pages extended behind it, so nothing is assumed about the alphabet or the prefixes.
+//! After a short page, the next request looks back four times as far, and so on until the history
+//! is exhausted and the end of the range is used. A range of up to four pages thus takes no extra
+//! request.
 //!
-//! The estimate affects only the cost: the cursor moves past nothing but what a response covered.
+//! The estimate affects only the cost: the cursor never skips keys that no response has covered.
 
 #[cfg(test)]
 mod tests;
@@ -59,14 +59,14 @@ pub struct PageRequest {
 }
 
 impl PageRequest {
-    /// The limit as etcd's API takes it.
+    /// The limit in the type of etcd's API.
     #[must_use]
     pub fn api_limit(&self) -> i64 {
         i64::try_from(self.limit).unwrap_or(i64::MAX)
     }
 }
 
-/// What the pager needs to know about a response.
+/// The parts of a response that the pager uses.
 #[derive(Clone, Copy, Debug)]
 pub struct PageSummary<'a> {
     pub keys: usize,
@@ -77,7 +77,7 @@ pub struct PageSummary<'a> {
 }
 
 impl<'a> PageSummary<'a> {
-    /// For a response without values that does not say whether more keys follow.
+    /// Summarizes a keys-only response without a `more` flag. More keys may follow a full page.
     #[must_use]
     pub fn of_keys<T>(request: &PageRequest, page: &'a [(Bytes, T)]) -> Self {
         let last = page.last().filter(|_| page.len() == request.limit);
@@ -121,7 +121,7 @@ impl Pager {
             rest: Some(range.clone()),
             range,
             size,
-            // To etcd, 0 means no limit.
+            // etcd treats 0 as no limit.
             limit: limit.max(1),
             window_pages: WINDOW_PAGES,
             keys_read: 0,
@@ -147,9 +147,10 @@ impl Pager {
         })
     }
 
-    /// Moves past the response to `request`. Returns the range of which it has all keys.
+    /// Moves the cursor past the response to `request`. Returns the range whose keys are all in
+    /// that response.
     pub fn advance(&mut self, request: &PageRequest, page: PageSummary<'_>) -> KeyRange {
-        // A copy, so that no mark keeps the buffer of a response alive.
+        // Copy the key, so that no mark keeps a response's buffer alive.
         let last = page.continues_after.map(Bytes::copy_from_slice);
         let (covered, _) = request.range.split_after(last.as_ref());
         self.rest = covered.end().and_then(|end| self.rest_from(end));
@@ -169,7 +170,7 @@ impl Pager {
         covered
     }
 
-    /// Requests fewer keys after a failure. False if the limit was one key already.
+    /// Lowers the limit after a failure. False if the limit was already one key.
     pub fn shrink(&mut self) -> bool {
         let before = self.limit;
         self.limit = (before / LIMIT_STEP).max(1);

@@ -6,7 +6,7 @@ use super::*;
 
 const LIMIT: usize = 50;
 
-/// An etcd that records its work: it visits every key in the requested range.
+/// A model of etcd that counts its work: each request visits every key in the requested range.
 struct Model {
     keys: Vec<Bytes>,
     requests: usize,
@@ -65,7 +65,8 @@ fn sequential(count: usize) -> impl Iterator<Item = Vec<u8>> {
     (0..count).map(|number| format!("k/{number:08}").into_bytes())
 }
 
-/// Deployments of very uneven sizes, in namespaces, below kinds of resources.
+/// Keys as Kubernetes writes them: by resource kind and namespace, with deployments of very uneven
+/// sizes.
 fn kubernetes(rng: &mut Rng, count: usize) -> Vec<Vec<u8>> {
     let kinds = ["pods", "events", "leases", "apiextensions.k8s.io/crds"];
     let mut keys = Vec::new();
@@ -110,7 +111,7 @@ fn distributions(seed: u64, count: usize) -> Vec<(&'static str, Vec<Vec<u8>>)> {
 
 #[test]
 fn work_is_near_linear_for_any_distribution() {
-    // Without an end in each request, etcd visits each key 50 and 500 times.
+    // If requests had no estimated end, etcd would visit each key 50 and 500 times on average.
     for (pages, visits_max, seeds) in [(100, 25, 0..8), (1_000, 50, 8..10)] {
         for seed in seeds {
             for (name, keys) in distributions(seed, pages * LIMIT) {
@@ -154,9 +155,9 @@ fn the_limit_follows_the_size_of_the_values() {
     assert_eq!(shrunk.collect::<Vec<_>>(), [125, 15, 1]);
 }
 
-/// Short keys of extreme bytes, with writes, failures and seeks between the pages.
+/// Uses short keys with extreme byte values, and writes, failures and seeks between the pages.
 #[test]
-fn pages_tile_the_range_whatever_happens_between_them() {
+fn pages_cover_the_range_exactly_despite_writes_and_seeks() {
     let key = |rng: &mut Rng| -> Vec<u8> {
         let bytes = (0..rng.usize(1..6)).map(|_| [0, 1, 0x7f, 0xfe, 0xff][rng.usize(..5)]);
         bytes.collect()

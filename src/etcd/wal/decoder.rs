@@ -1,4 +1,5 @@
-//! One file as a stream of records. Pure.
+//! Decodes one WAL file into records and verifies their checksums, for both passes over a log.
+//! Pure.
 
 use std::io::{self, Read};
 
@@ -9,7 +10,7 @@ use super::frame::{LENGTH_BYTES, Length, lacks_a_sector};
 use super::reading::{Segment, read_up_to};
 use super::record::{CRC, WalRecord, envelope};
 
-/// The longest record that is read: more than members can send to each other in one message.
+/// The largest accepted record, which is more than members can send to each other in one message.
 ///
 /// # Source
 /// etcd `server/etcdserver/api/rafthttp/message.go`, `readBytesLimit`.
@@ -17,9 +18,9 @@ pub(super) const RECORD_BYTES_MAX: u64 = 512 << 20;
 
 pub(super) struct Decoder<R> {
     pub(super) segment: Segment<R>,
-    /// Where the next frame begins.
+    /// File offset of the next frame.
     pub(super) offset: u64,
-    /// Checksum of all records so far.
+    /// Running CRC-32C of all records so far.
     pub(super) chain: u32,
 }
 
@@ -28,7 +29,7 @@ pub(super) enum Decoded {
     Record(WalRecord),
     /// The file ends after a record.
     Eof,
-    /// A length of zero: nothing was written from here on, or so it looks.
+    /// A length field of zero, which normally marks the start of the unwritten, preallocated space.
     Zero,
     Flaw(BadRecord),
 }
@@ -37,9 +38,9 @@ pub(super) enum Decoded {
 #[derive(Debug)]
 pub(super) struct BadRecord {
     pub(super) problem: RecordProblem,
-    /// True if an interrupted write can explain it.
+    /// True if a torn write can explain the problem.
     pub(super) torn: bool,
-    /// The checksum that the record names, if that much can be read.
+    /// The checksum stored in the record, if it is readable.
     pub(super) stated: Option<u32>,
 }
 
@@ -71,7 +72,7 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Only a [`Decoded::Record`] guarantees that the decoder stands at the next frame.
+    /// The decoder is known to be positioned at the next frame only after a [`Decoded::Record`].
     pub(super) fn next(&mut self) -> io::Result<Decoded> {
         let left = self.segment.length.saturating_sub(self.offset);
         let head = read_up_to(&mut self.segment.reader, LENGTH_BYTES.min(left))?;

@@ -1,4 +1,4 @@
-//! The files of a log on disk. IO.
+//! Finds and opens WAL files on disk. This is the only file of the WAL module that does IO.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -9,19 +9,19 @@ use super::former::{MAGIC, OldCapture};
 use super::name::SegmentName;
 use super::reading::{Segment, Segments};
 
-/// A folder with WAL files, or a file with a log that release 61993ad captured.
+/// A directory of WAL files, or a single file that etcd-syncer release 61993ad captured.
 #[derive(Clone, Debug)]
 pub struct Directory {
     path: PathBuf,
-    /// Files with lower numbers are left out.
+    /// Files with a lower sequence number are ignored.
     first_sequence: u64,
 }
 
-/// Few files are read at a time, and each from its beginning to its end.
+/// A large buffer suits files that are read sequentially, and few at a time.
 const BUFFER_BYTES: usize = 1 << 18;
 
-/// Finds the log in a folder: it is a member's data directory, the `member` folder in it, or the
-/// folder with the WAL files itself. The captured log of an older release is a file.
+/// Finds the WAL at `path`, which may be a member's data directory, its `member` subdirectory, the
+/// WAL directory itself, or a capture file of an older etcd-syncer release.
 pub fn locate(path: &Path) -> Result<Directory, WalError> {
     let candidates = [path.join("member/wal"), path.join("wal"), path.to_owned()];
     let found = candidates
@@ -45,7 +45,7 @@ impl Directory {
         }
     }
 
-    /// The same folder with its last file only.
+    /// Restricts the log to its last file.
     pub fn last_file(mut self) -> Result<Self, WalError> {
         let sequences = self.names()?.into_iter().map(|name| name.sequence);
         self.first_sequence = sequences.max().unwrap_or(0);
@@ -86,7 +86,7 @@ impl Segments for Directory {
         if is_former(&self.path) {
             let (file, _) = open(&self.path)?;
             return Ok(Segment {
-                // The converted length is unknown, so the reader signals the end.
+                // The length after conversion is unknown, so the reader signals the end.
                 length: u64::MAX,
                 reader: Box::new(OldCapture::new(file)),
             });

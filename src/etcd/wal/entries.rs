@@ -1,4 +1,5 @@
-//! The second pass: the entries of the log, one by one. Pure.
+//! The second pass over a WAL: streams the entries that the first pass found to be part of the log.
+//! Pure.
 
 use std::collections::VecDeque;
 
@@ -12,21 +13,20 @@ use super::survey::{Start, Wal, io, open};
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb;
 
-/// Streams entries. It ends with the first error.
+/// An iterator over entries, which stops after the first error.
 pub struct WalEntries<'a, S: Segments> {
     segments: &'a S,
-    /// Files that are still to be read.
     files: VecDeque<SegmentName>,
-    /// Entries that are still to be read.
+    /// The runs of entries that remain to be returned.
     runs: VecDeque<Run>,
     decoder: Option<(SegmentName, Decoder<S::Reader>)>,
-    /// Number of the next entry record.
+    /// Position of the next entry record among all entry records in the files.
     ordinal: u64,
     chain: u32,
 }
 
 impl<S: Segments> Wal<S> {
-    /// Streams the entries `first ..= last`; none if `first` is after `last`.
+    /// Streams the entries `first ..= last`; empty if `first` is after `last`.
     pub fn entries(
         &self,
         first: RaftIndex,
@@ -44,7 +44,7 @@ impl<S: Segments> Wal<S> {
         Ok(WalEntries::new(self, first, last))
     }
 
-    /// Streams every entry of the log that these files hold, over gaps.
+    /// Streams every entry of the log in these files, skipping over gaps.
     #[must_use]
     pub fn all_entries(&self) -> WalEntries<'_, S> {
         WalEntries::new(self, RaftIndex(0), RaftIndex(u64::MAX))

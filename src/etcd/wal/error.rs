@@ -1,8 +1,8 @@
-//! Why a log cannot be read.
+//! Errors from reading a WAL.
 
 use crate::etcd::ids::{RaftIndex, Term};
 
-/// No message quotes the content of an entry.
+/// The messages never quote the content of an entry.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     #[error("{what} {path}: {source}")]

@@ -1,14 +1,15 @@
-//! Captured logs in the format of release 61993ad, read as if they were a WAL file. Pure.
+//! Reads the capture files of etcd-syncer release 61993ad by converting them to a WAL file on the
+//! fly. Pure.
 //!
 //! ```text
-//!  file   magic frame*             the first frame holds the header, each other one an entry
+//!  file   magic frame*             the first frame contains the header, each other one an entry
 //!  frame  length check payload checksum padding
 //! ```
 //!
-//! - `length` is that of the payload in 4 bytes, `check` a CRC-32C over it and the magic. Numbers
-//!   are little-endian.
-//! - `checksum` is a CRC-32C over the payloads of all frames so far.
-//! - Frames begin at multiples of 8.
+//! - `length` is the payload's length in 4 bytes, and `check` is a CRC-32C of the magic and
+//!   `length`. Numbers are little-endian.
+//! - `checksum` is a CRC-32C of the payloads of all frames so far.
+//! - Frames start at multiples of 8.
 
 use std::io::{self, Read};
 
@@ -40,7 +41,8 @@ struct CaptureHeader {
     member: u64,
     #[prost(string, tag = "4")]
     etcd_version: String,
-    /// The entry before the first one, 0 if the log begins with the cluster.
+    /// Index of the entry before the first captured one; 0 if the capture starts at the cluster's
+    /// creation.
     #[prost(uint64, tag = "5")]
     index: u64,
     #[prost(uint64, tag = "6")]
@@ -53,22 +55,22 @@ struct CaptureHeader {
 struct Captured {
     #[prost(message, optional, tag = "1")]
     entry: Option<raftpb::Entry>,
-    /// The release that applied this entry and those after it, where it changed.
+    /// The etcd version that applied this and later entries. Set only when the version changes.
     #[prost(string, tag = "2")]
     etcd_version: String,
 }
 
-/// The bytes of a WAL file with the entries of such a log.
+/// Reads a legacy capture file, and yields the bytes of a WAL file with the same entries.
 #[derive(Debug)]
 pub(super) struct OldCapture<R> {
     input: R,
-    /// Where the next frame begins.
+    /// File offset of the next frame.
     offset: u64,
     /// Checksum of all payloads so far.
     chain: u32,
-    /// The last entry.
+    /// Index and term of the last entry.
     last: (u64, u64),
-    /// None before the header.
+    /// None until the header has been read.
     writer: Option<WalWriter>,
     converted: io::Cursor<Vec<u8>>,
     has_ended: bool,
@@ -174,7 +176,7 @@ impl<R: Read> OldCapture<R> {
         Version::parse(text).ok_or_else(unknown).map(Some)
     }
 
-    /// None at the end of the file, or at a torn write.
+    /// Reads the next frame's payload. None at the end of the file or at a torn write.
     fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let head = read_up_to(&mut self.input, HEAD_BYTES)?;
         let Some((length, check)) = split_head(&head) else {
@@ -206,8 +208,9 @@ impl<R: Read> OldCapture<R> {
         Ok(Some(Bytes::from(body).slice(..payload)))
     }
 
-    /// Reads to the end of the file after a frame that does not check out, of which `bytes` are
-    /// those at `offset`. A write that was interrupted leaves a sector of zeros and no more frames.
+    /// Reads the rest of the file after an invalid frame, to tell a torn write from corruption.
+    /// `bytes` were already read from `offset`. A torn write leaves a sector of zeros and no later
+    /// frames.
     fn end(&mut self, bytes: Vec<u8>, offset: u64, what: &str) -> io::Result<Option<Bytes>> {
         let (mut offset, mut lacks_a_sector) = (offset, false);
         let mut rest = io::Cursor::new(bytes).chain(&mut self.input);
@@ -253,7 +256,7 @@ fn check_of(length: [u8; 4]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&MAGIC), &length)
 }
 
-/// A length and its check.
+/// Splits a frame header into its `length` and `check` fields.
 fn split_head(head: &[u8]) -> Option<([u8; 4], u32)> {
     let (length, rest) = head.split_first_chunk::<4>()?;
     let check = rest.first_chunk::<4>()?;

@@ -1,18 +1,19 @@
-//! The length field in front of each record, and the marks of a torn write. Pure.
+//! Parses the length field that precedes each WAL record, and detects the zeroed sectors of a torn
+//! write. Pure.
 
 pub(super) const LENGTH_BYTES: u64 = 8;
-/// Frames begin at multiples of this, so that no length field lies across two sectors.
+/// Frames start at multiples of this, so that a length field never spans two sectors.
 pub(super) const ALIGNMENT: u64 = 8;
-/// The smallest unit that a disk writes as a whole.
+/// The unit that a disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Length {
-    /// Nothing was written here.
+    /// A zero length: unwritten space.
     End,
     /// Lengths in bytes.
     Frame { record: u64, padding: u64 },
-    /// No etcd writes this.
+    /// A value that etcd never writes.
     Invalid,
 }
 
@@ -37,8 +38,8 @@ impl Length {
     }
 }
 
-/// True if the part of `data` on any one sector is all zero, which marks an unwritten sector.
-/// `data` starts at `offset` in the file.
+/// True if the part of `data` within any one sector is all zeros, which indicates that the sector
+/// was not written. `data` starts at `offset` in the file.
 pub(super) fn lacks_a_sector(data: &[u8], offset: u64) -> bool {
     let sector = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let (first, rest) = data.split_at(sector(SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len()));
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_names_record_and_padding() {
+    fn length_field_encodes_record_and_padding_sizes() {
         let of = |field: u64| Length::of(field.to_le_bytes());
         assert_eq!(of(0), Length::End);
         let frame = |record, padding| Length::Frame { record, padding };
@@ -87,7 +88,7 @@ mod tests {
         let mut data = vec![1; 2000];
         assert!(!lacks_a_sector(&data, 8));
         assert!(!lacks_a_sector(&[], 8));
-        // Sectors of a frame that begins at 8: 0..504, 504..1016, 1016..1528, 1528..2000.
+        // The sectors of a frame at offset 8 are 0..504, 504..1016, 1016..1528 and 1528..2000.
         data[504..1016].fill(0);
         assert!(lacks_a_sector(&data, 8));
         assert!(lacks_a_sector(&data, 512 * 7 + 8));

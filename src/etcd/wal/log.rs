@@ -1,4 +1,5 @@
-//! Which of the written entries make up the log. Pure.
+//! Tracks which entry records make up the raft log, given that later records overwrite earlier ones
+//! and that snapshots leave gaps. Built during the first pass. Pure.
 
 use super::error::RecordProblem;
 use super::record::Snapshot;
@@ -14,16 +15,16 @@ pub struct Gap {
 /// Entries that are consecutive both in the files and in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// Number of the first one among all entry records, from 0.
+    /// Position of the first entry among all entry records in the files, from 0.
     pub(super) ordinal: u64,
-    /// Index of the first one.
+    /// Raft index of the first entry.
     pub(super) first: u64,
-    /// Index of the last one.
+    /// Raft index of the last entry.
     pub(super) last: u64,
 }
 
 impl Run {
-    /// The part of it with these indexes.
+    /// The part of the run within the indexes `first ..= last`.
     pub(super) fn within(self, first: u64, last: u64) -> Option<Self> {
         let from = self.first.max(first);
         let part = Self {
@@ -35,29 +36,29 @@ impl Run {
     }
 }
 
-/// A sanity limit: each run means that a leader's entries were overwritten.
+/// A sanity limit: a new run starts only where entries were overwritten or replaced by a snapshot.
 const RUNS_MAX: usize = 1 << 16;
 
 /// A sanity limit: each term is an election.
 const TERMS_MAX: usize = 1 << 20;
 
-/// The shape of the log, built record by record.
+/// The log's indexes and terms, without the entries' data. Built record by record.
 #[derive(Debug)]
 pub(super) struct LogShape {
-    /// The entry before the first one that the files may hold.
+    /// The index before the first entry that the files may contain.
     base: u64,
     runs: Vec<Run>,
-    /// Where each term of the log begins, ascending.
+    /// The first index of each term, in ascending order.
     terms: Vec<(RaftIndex, Term)>,
-    /// Entry records so far.
+    /// Number of entry records so far.
     pub(super) entries: u64,
     last: Option<(RaftIndex, Term)>,
-    /// A snapshot beyond the last entry: the next entry may be the one after it.
+    /// A snapshot beyond the last entry. The next entry may follow this snapshot instead.
     ahead: Option<(RaftIndex, Term)>,
 }
 
 impl LogShape {
-    /// A log whose first file says that `next` comes next.
+    /// `next` is the index in the name of the first file.
     pub(super) fn new(next: u64) -> Self {
         Self {
             base: next.saturating_sub(1),
@@ -69,7 +70,7 @@ impl LogShape {
         }
     }
 
-    /// An entry replaces the one at its index, and everything after it.
+    /// Appends an entry. As in raft, it replaces any entry at its index and all later entries.
     pub(super) fn push(&mut self, index: RaftIndex, term: Term) -> Result<(), RecordProblem> {
         let last = self.last.map_or(RaftIndex(self.base), |(last, _)| last);
         let ahead = self.ahead.filter(|(ahead, _)| index == ahead.next());
@@ -84,7 +85,7 @@ impl LogShape {
         Ok(())
     }
 
-    /// Notes the term at `index`, which may lie after a snapshot.
+    /// Records the term at `index`. `ahead` is the snapshot that the entry follows, if any.
     fn begin_term(
         &mut self,
         index: RaftIndex,
@@ -152,7 +153,7 @@ impl LogShape {
         self.ahead.or(self.last)
     }
 
-    /// The start of the gapless tail of the log; last + 1 if that is empty.
+    /// The first index of the log's gapless tail; the last index + 1 if that tail is empty.
     pub(super) fn first(&self) -> RaftIndex {
         if let Some((ahead, _)) = self.ahead {
             return ahead.next();
@@ -167,7 +168,7 @@ impl LogShape {
         RaftIndex(first.unwrap_or(self.base + 1))
     }
 
-    /// The term of an entry that is held; None for any other.
+    /// The term at `index`; None if the log does not contain that entry.
     pub(super) fn term_of(&self, index: RaftIndex) -> Option<Term> {
         if let Some((ahead, term)) = self.ahead
             && ahead == index
@@ -190,7 +191,7 @@ impl LogShape {
         self.entries - live
     }
 
-    /// Where entries are missing between two that are there, or before the end.
+    /// The gaps between entries, and between the last entry and a final snapshot.
     pub(super) fn gaps(&self) -> Vec<Gap> {
         let starts = self.runs.iter().skip(1).map(|run| run.first);
         let starts = starts.chain(self.ahead.map(|(ahead, _)| ahead.0 + 1));

@@ -1,24 +1,26 @@
-//! Reads a member's write-ahead log (WAL), its raft log on disk.
+//! Reads and writes etcd's write-ahead log (WAL), a member's raft log on disk. Replay from files
+//! and `dump` read it, and `run --capture` writes it. The directory contains the file, frame and
+//! record formats, the two reading passes, the writer and a reader for legacy captures.
 //!
 //! ```text
-//!  files --decoder--> records --survey--> the log's structure         first pass
+//!  files --decoder--> records --scan--> the log's structure           first pass
 //!                                            |
 //!  files --decoder--> records ------------> entries, in order         second pass
 //! ```
 //!
-//! - The log is never held in memory. The first pass ([`Wal::open`]) checks every record and notes
-//!   which of them make up the log; the second ([`Wal::entries`]) streams these.
+//! - The log is never loaded into memory. The first pass ([`Wal::open`]) verifies every record and
+//!   notes which records make up the log; the second ([`Wal::entries`]) streams those.
 //! - An uncommitted entry of an earlier leader may be rewritten with another term. The later record
 //!   wins, and discards the entries after it.
-//! - A write that was torn at the end of the last file is where the log ends. Anything else that
-//!   does not check out is damage, and never taken for an end.
-//! - That an entry is in the log does not mean that it was committed: see [`Wal::commit`].
+//! - A torn write at the end of the last file ends the log. Any other invalid record is reported as
+//!   corruption, and never mistaken for the end.
+//! - An entry in the log is not necessarily committed: see [`Wal::commit`].
 //!
-//! Everything but `dir` is pure; files are read through [`Segments`].
+//! Only `Directory` does IO; the other code reads files through [`Segments`].
 //!
 //! # Source
 //! etcd `server/storage/wal/{wal,decoder,encoder,repair}.go` (3.6, 3.7), `server/wal` (3.5), `wal`
-//! (3.3, 3.4). The bytes are the same in all of them.
+//! (3.3, 3.4). The format is the same in all these versions.
 
 mod decoder;
 mod dir;

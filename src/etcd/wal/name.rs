@@ -1,4 +1,4 @@
-//! Names of WAL files. Pure.
+//! Parses, formats and orders the names of WAL files. Pure.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use crate::etcd::ids::parse_hex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
     pub sequence: u64,
-    /// The entry that comes next when the file is begun; 0 in the first one.
+    /// The index of the next entry when the file was created; 0 in the first file.
     pub index: u64,
 }
 
 impl SegmentName {
-    /// Reads a name; None for every other file, such as one that etcd prepares (`0.tmp`) or has put
-    /// aside (`.wal.broken`).
+    /// None for any other file, such as one that etcd preallocates (`0.tmp`) or keeps after a
+    /// repair (`.wal.broken`).
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (sequence, index) = number_pair(name.strip_suffix(".wal")?)?;
@@ -22,7 +22,7 @@ impl SegmentName {
     }
 
     /// Sorts the files, and drops those before a gap in the sequence, which no longer belong to the
-    /// log. Fails with a duplicate sequence number.
+    /// log. If a sequence number occurs twice, returns it as the error.
     pub(super) fn in_order(mut names: Vec<Self>) -> Result<Vec<Self>, u64> {
         names.sort_unstable();
         let mut from = 0;
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_segments_are_read() {
+    fn only_segment_file_names_are_parsed() {
         let name = SegmentName {
             sequence: 3,
             index: 0x119,

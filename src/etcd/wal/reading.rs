@@ -1,27 +1,27 @@
-//! The source of a log's bytes: a trait, and an implementation in memory. Pure.
+//! The trait through which the WAL reader gets its files, and an in-memory implementation. Pure.
 
 use std::io::{self, Read};
 
 use super::error::WalError;
 use super::name::SegmentName;
 
-/// One file, from its beginning.
+/// An open WAL file, positioned at its start.
 #[derive(Debug)]
 pub struct Segment<R> {
     pub reader: R,
     pub length: u64,
 }
 
-/// The files of a log. They are read twice, each from its beginning.
+/// The files of a log. Each is opened once per pass and read sequentially.
 pub trait Segments {
     type Reader: Read;
 
-    /// Their names, in any order.
+    /// The file names, in any order.
     fn names(&self) -> Result<Vec<SegmentName>, WalError>;
 
     fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>>;
 
-    /// Where they are, for messages.
+    /// The location of the files, for error messages.
     fn place(&self) -> String;
 }
 
@@ -52,7 +52,8 @@ impl Segments for MemorySegments {
 /// Initial capacity of a read buffer.
 const FIRST_BYTES: u64 = 1 << 16;
 
-/// The buffer grows as bytes arrive, so that a length field alone allocates little.
+/// Reads `bytes` bytes, or fewer at the end of the input. The buffer grows as data arrives, so that
+/// a corrupt length field cannot cause a large allocation.
 pub(super) fn read_up_to(reader: &mut impl Read, bytes: u64) -> io::Result<Vec<u8>> {
     let first = usize::try_from(bytes.min(FIRST_BYTES)).unwrap_or(0);
     let mut read = Vec::with_capacity(first);

@@ -1,4 +1,4 @@
-//! The five kinds of records. Pure.
+//! Decodes the five WAL record types: metadata, entry, hard state, CRC and snapshot. Pure.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::{raftpb, storagepb};
 use crate::etcd::version::Version;
 
-/// The owner of the log; the same in every file.
+/// The member that wrote the log. The same in every file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     pub member: MemberId,
@@ -24,26 +24,27 @@ pub struct HardState {
     pub commit: RaftIndex,
 }
 
-/// A raft snapshot that the member made or received: the log before it may be gone.
+/// Marks a raft snapshot that the member created or received. The log before it may be missing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
-    /// The last entry in it.
+    /// Index of the last entry that the snapshot includes.
     pub index: RaftIndex,
     /// Term of that entry.
     pub term: Term,
-    /// Voters and learners there; written since 3.5.
+    /// The voters and learners at that index; written since etcd 3.5.
     pub conf_state: Option<raftpb::ConfState>,
-    /// The release that applies the entries after it; written by us only.
+    /// The etcd version that applies the following entries. Only etcd-syncer's captures have this
+    /// field.
     pub release: Option<Version>,
 }
 
-/// A record whose checksum is right.
+/// A decoded record with a valid checksum.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum WalRecord {
     Metadata(Metadata),
     Entry(raftpb::Entry),
     State(HardState),
-    /// Opens a file with the checksum of everything before it.
+    /// Starts a file, and carries the checksum of all earlier files.
     Crc,
     Snapshot(Snapshot),
 }
@@ -51,7 +52,7 @@ pub(super) enum WalRecord {
 pub(super) const METADATA: i64 = 1;
 pub(super) const ENTRY: i64 = 2;
 pub(super) const STATE: i64 = 3;
-/// The only kind that its own checksum does not cover.
+/// The only record type whose checksum does not cover its own data.
 pub(super) const CRC: i64 = 4;
 pub(super) const SNAPSHOT: i64 = 5;
 
@@ -137,7 +138,7 @@ fn counted(what: &'static str, number: u64) -> Result<u64, RecordProblem> {
     Ok(number)
 }
 
-/// Reads the envelope of a record.
+/// Decodes a record's outer message: type, checksum and data.
 pub(super) fn envelope(bytes: Bytes) -> Result<storagepb::Record, RecordProblem> {
     decode("a record", bytes)
 }

@@ -1,7 +1,8 @@
-//! Inspects the bytes after the end of a log. Pure.
+//! Inspects the bytes after the apparent end of a log, so that the first pass can tell a torn write
+//! from corruption. Pure.
 //!
-//! etcd silently discards them, even valid records that follow a damaged one. Here an end with data
-//! after it does not count as clean.
+//! etcd silently discards these bytes, even valid records that follow a corrupt one. Here, an end
+//! that is followed by data is not considered clean.
 
 use std::io::{self, Read};
 
@@ -11,16 +12,16 @@ use super::reading::read_up_to;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remainder {
-    /// Zeros, or nothing at all.
+    /// Only zeros, or the end of the file.
     Nothing,
-    /// Something was written there.
+    /// Non-zero data without a recognizable record.
     Bytes,
     /// At least one frame that looks like a record.
     Records,
 }
 
-/// After a record with wrong content. `stated` is its checksum, if readable, from which the next
-/// record's checksum continues.
+/// Inspects the bytes after a record with invalid content. `stated` is that record's stored
+/// checksum, if readable, from which the next record's checksum continues.
 pub(super) fn after_record<R: Read>(
     decoder: &mut Decoder<R>,
     stated: Option<u32>,
@@ -37,8 +38,8 @@ pub(super) fn after_record<R: Read>(
     rest(decoder)
 }
 
-/// After a length that exceeds the file. A truncated file has the start of the record there, so
-/// only further records show that the length itself is wrong.
+/// Inspects the bytes after a length field that exceeds the file. In a truncated file they are the
+/// start of the record, so only further records prove that the length itself is corrupt.
 pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
     Ok(match rest(decoder)? {
         Remainder::Nothing | Remainder::Bytes => Remainder::Nothing,
@@ -47,10 +48,10 @@ pub(super) fn after_length<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Rema
 }
 
 const CHUNK_BYTES: u64 = 1 << 16;
-/// As much of a frame as is looked at to recognize it: length, type, checksum, length of the data.
+/// The bytes needed to recognize a frame: its length, record type, checksum and data length.
 const GLANCE_BYTES: usize = 8 + 2 + 6 + 6;
 
-/// Reads the rest of the file, which begins where a frame could begin.
+/// Scans the rest of the file for frames. The decoder must be at an aligned offset.
 pub(super) fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
     let mut found = Remainder::Nothing;
     let mut window: Vec<u8> = Vec::new();
@@ -65,7 +66,7 @@ pub(super) fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
         }
         window.extend(chunk);
         let mut at = 0;
-        // At the end of the file the glance may be short.
+        // At the end of the file, fewer than `GLANCE_BYTES` may remain.
         while at + GLANCE_BYTES <= window.len() || (is_last && at < window.len()) {
             if window.get(at..).is_some_and(looks_like_a_frame) {
                 return Ok(Remainder::Records);
@@ -79,14 +80,14 @@ pub(super) fn rest<R: Read>(decoder: &mut Decoder<R>) -> io::Result<Remainder> {
     }
 }
 
-/// True if all bytes are zero. A prepared file has 64 MB of them: they are compared in blocks.
+/// Compares in blocks, because a preallocated file has up to 64 MB of zeros.
 fn is_zero(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut blocks = bytes.chunks(ZEROS.len());
     blocks.all(|block| ZEROS.get(..block.len()) == Some(block))
 }
 
-/// True if the bytes begin with a frame whose lengths agree with each other.
+/// True if `bytes` starts with a frame whose length field matches the lengths inside its record.
 fn looks_like_a_frame(bytes: &[u8]) -> bool {
     let Some((field, record)) = bytes.split_first_chunk::<8>() else {
         return false;
@@ -111,7 +112,7 @@ fn looks_like_a_frame(bytes: &[u8]) -> bool {
     varint(&mut rest).is_some_and(|data| so_far(rest).checked_add(data) == Some(head))
 }
 
-/// A varint of at most five bytes.
+/// Decodes a varint of at most five bytes.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let before = bytes.len();
     let number = prost::encoding::decode_varint(bytes).ok()?;

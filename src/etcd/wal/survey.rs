@@ -1,4 +1,5 @@
-//! The first pass: checks every record, and finds the entries that make up the log. Pure.
+//! The first pass over a WAL: verifies every record, finds the entries that make up the log, and
+//! classifies how the log ends. Pure.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -18,15 +19,16 @@ use crate::etcd::version::Version;
 pub enum WalEnd {
     /// After a complete record, with nothing written beyond it.
     Clean,
-    /// In a torn write at `offset` of the last file. The records before it are valid, and etcd
-    /// would continue there.
+    /// In a torn write at `offset` of the last file. The earlier records are valid, and etcd would
+    /// resume writing there.
     Torn {
         file: SegmentName,
         offset: u64,
         problem: RecordProblem,
     },
-    /// At a torn record or a zero length, but with data after it, which etcd silently discards. The
-    /// cause is damage, a running member, or several writes interrupted by a power loss.
+    /// At a torn record or a zero length that is followed by more data, which etcd silently
+    /// discards. The cause is corruption, a running member, or a power loss that interrupted
+    /// several writes.
     Suspect {
         file: SegmentName,
         offset: u64,
@@ -37,15 +39,15 @@ pub enum WalEnd {
     },
 }
 
-/// Where a file begins.
+/// A file's position in the sequence of entry records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start {
     pub(super) name: SegmentName,
-    /// Entry records in the files before it.
+    /// Number of entry records in earlier files.
     pub(super) ordinal: u64,
 }
 
-/// A log that was read once.
+/// A log after the first pass, from which entries can be streamed.
 #[derive(Debug)]
 pub struct Wal<S> {
     pub(super) segments: S,
@@ -53,18 +55,19 @@ pub struct Wal<S> {
     metadata: Metadata,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
-    /// Each release of the primary, with the index after which it ran; in captured logs only.
+    /// Each etcd version of the primary, with the index after which it ran. Only captured logs have
+    /// these.
     releases: Vec<(RaftIndex, Version)>,
     pub(super) log: LogShape,
     end: WalEnd,
     chain: u32,
 }
 
-/// Only the latest snapshot records are kept. Each stands for thousands of entries.
+/// Only this many of the latest snapshot records are kept. Each covers thousands of entries.
 const SNAPSHOTS_MAX: usize = 4096;
 
 impl<S: Segments> Wal<S> {
-    /// Reads all files once, and fails on any WAL damage that would keep etcd from starting.
+    /// Reads all files once. Fails on any corruption that would keep etcd from starting.
     pub fn open(segments: S) -> Result<Self, WalError> {
         let names = SegmentName::in_order(segments.names()?)
             .map_err(|sequence| WalError::SameSequence { sequence })?;
@@ -122,40 +125,41 @@ impl<S: Segments> Wal<S> {
         self.state
     }
 
-    /// Up to where the log is known to be committed from these files alone. The database of the
-    /// member may know of more. Entries beyond are undetermined: some other member may know that
-    /// they were committed, and the only voter of a cluster commits them when it starts.
+    /// The commit index according to these files alone. The member's database may be further ahead.
+    /// The fate of later entries is unknown: another member may know that they were committed, and
+    /// a cluster's only voter commits them when it starts.
     #[must_use]
     pub fn commit(&self) -> RaftIndex {
         self.state.commit
     }
 
-    /// The last snapshot that the member applied; on restart its log begins there. None if that
-    /// record was in a purged file.
+    /// The last snapshot that the member applied, from which it replays its log on restart. None if
+    /// that record was in a purged file.
     #[must_use]
     pub fn start(&self) -> Option<&Snapshot> {
         let valid = |snapshot: &&Snapshot| snapshot.index <= self.state.commit;
         self.snapshots.iter().rev().find(valid)
     }
 
-    /// The last snapshot records, as they were written.
+    /// The latest snapshot records, in the order in which they were written.
     pub fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
         self.snapshots.iter()
     }
 
-    /// The start of the gapless tail of the log.
+    /// The first index of the log's gapless tail.
     #[must_use]
     pub fn first(&self) -> RaftIndex {
         self.log.first()
     }
 
-    /// The last entry, which may be in a snapshot; None if there never was one.
+    /// Index and term of the last entry, which may be in a snapshot; None if the log never had an
+    /// entry.
     #[must_use]
     pub fn last(&self) -> Option<(RaftIndex, Term)> {
         self.log.last()
     }
 
-    /// The term of an entry that is held, or that a snapshot ends with; None for any other.
+    /// The term of an entry that is in the log or is the last one of a snapshot; None otherwise.
     #[must_use]
     pub fn term_of(&self, index: RaftIndex) -> Option<Term> {
         self.log.term_of(index).or_else(|| {
@@ -175,14 +179,14 @@ impl<S: Segments> Wal<S> {
         self.log.overwritten()
     }
 
-    /// The release that applied an entry, as far as that was captured.
+    /// The etcd version that applied an entry, if the log is a capture that recorded it.
     #[must_use]
     pub fn release_of(&self, index: RaftIndex) -> Option<Version> {
         let after = self.releases.iter().rfind(|(start, _)| *start < index);
         after.map(|(_, release)| *release)
     }
 
-    /// True for a log written by `run --capture`, which holds only committed entries.
+    /// True for a log written by `run --capture`, which contains only committed entries.
     #[must_use]
     pub fn is_captured(&self) -> bool {
         !self.releases.is_empty()
@@ -237,7 +241,7 @@ struct Pass {
 }
 
 impl Pass {
-    /// Reads one file, and returns its last checksum and how it ends.
+    /// Reads one file. Returns the running checksum at its end, and how the file ends.
     fn file<R: Read>(
         &mut self,
         mut decoder: Decoder<R>,
@@ -252,7 +256,8 @@ impl Pass {
                 Decoded::Record(record) => record,
                 Decoded::Eof if !is_last || !at_head => return Ok((decoder.chain, WalEnd::Clean)),
                 Decoded::Zero if !is_last => return Ok((decoder.chain, WalEnd::Clean)),
-                // Files get their names when their head is written.
+                // A file gets its final name only after its header is written, so it cannot be
+                // empty.
                 Decoded::Eof => return Err(damaged(name, offset, RecordProblem::NoHead)),
                 Decoded::Zero => {
                     let after = rest(&mut decoder);

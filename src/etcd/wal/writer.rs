@@ -1,4 +1,5 @@
-//! Writes a log as members do. Pure: it makes bytes.
+//! Encodes records in etcd's WAL format, for `run --capture`. The caller writes the bytes to a
+//! file.
 
 use prost::Message as _;
 
@@ -6,22 +7,24 @@ use super::frame::{ALIGNMENT, PADDED};
 use super::record::{self, HardState, Metadata, Snapshot};
 use crate::etcd::pb::{raftpb, storagepb};
 
-/// Makes the records of a log. They must be written in order, each once.
+/// Encodes a log's records. Their checksums are chained, so the caller must write each record
+/// exactly once, in order.
 #[derive(Clone, Debug)]
 pub struct WalWriter {
     metadata: Metadata,
-    /// Checksum of all records so far.
+    /// Running CRC-32C of all records so far.
     chain: u32,
 }
 
 impl WalWriter {
-    /// `chain`: the checksum that the log ends with, 0 for a new one.
+    /// `chain` is the running checksum at the end of the existing log, or 0 for a new log.
     #[must_use]
     pub fn new(metadata: Metadata, chain: u32) -> Self {
         Self { metadata, chain }
     }
 
-    /// The head of a file whose entries follow `start`, which is committed.
+    /// Appends the header records of a file whose entries follow `start`, and marks `start` as
+    /// committed.
     pub fn head(&mut self, start: &Snapshot, out: &mut Vec<u8>) {
         self.identity(out);
         let state = HardState {
@@ -33,7 +36,7 @@ impl WalWriter {
         self.record(record::SNAPSHOT, start.to_message().encode_to_vec(), out);
     }
 
-    /// The checksum and metadata records that start every file.
+    /// Appends the CRC and metadata records that start every file.
     pub(super) fn identity(&mut self, out: &mut Vec<u8>) {
         let crc = storagepb::Record {
             r#type: record::CRC,
@@ -72,7 +75,7 @@ impl WalWriter {
     }
 }
 
-/// Adds a record to `out`, which holds whole frames only.
+/// Appends a record with its length field and padding. `out` must end at a frame boundary.
 fn frame(record: &storagepb::Record, out: &mut Vec<u8>) {
     let record = record.encode_to_vec();
     let length = record.len() as u64;

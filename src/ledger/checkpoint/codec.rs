@@ -1,4 +1,5 @@
-//! The stored form of a stream's record, in this format and those of earlier releases. Pure.
+//! Encodes and decodes the value of a stream's checkpoint key, in the current format and in those
+//! of earlier etcd-syncer releases. Pure.
 
 use prost::Message as _;
 
@@ -12,11 +13,11 @@ use crate::etcd::version::Version;
 use crate::pipeline::Span;
 use crate::pipeline::scope::{Mode, Prefixes, Rewrite};
 
-/// The layout this version writes. It reads those of all releases before it, too.
+/// The format that this release writes. It also reads the formats of all earlier releases.
 const FORMAT: u32 = 6;
-/// It does not say which revisions were merged.
+/// The last format that does not record which revisions were merged.
 const FORMAT_WITHOUT_MERGED: u32 = 4;
-/// The keys of the standby have leases in it.
+/// The format of releases that attached the standby's keys to leases during replication.
 const FORMAT_WITH_LEASES: u32 = 3;
 const STREAMING: u32 = 1;
 const INSTALLING_BY_LEDGER: u32 = 2;
@@ -42,7 +43,8 @@ pub enum CheckpointError {
     Promoted,
 }
 
-/// The one record of a stream.
+/// The value of a stream's checkpoint key: a checkpoint during replication, or a promotion record
+/// afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamRecord {
     Following(Checkpoint),
@@ -94,7 +96,8 @@ impl Checkpoint {
             Phase::Streaming => (RaftIndex(0), Term(0)),
             Phase::Installing { index, term, .. } => (index, term),
         };
-        // Earlier releases refuse this format, print its version, and advise emptying the standby.
+        // Earlier releases reject this format, print the version string, and advise emptying the
+        // standby. The warning in that string keeps an operator from doing so after a promotion.
         let mut version = env!("CARGO_PKG_VERSION").to_owned();
         if promotion.is_some() {
             version += " (WHICH HAS PROMOTED THIS CLUSTER: IT IS A PRIMARY NOW, DELETE NO KEYS)";
@@ -155,8 +158,8 @@ impl Checkpoint {
         checkpointpb::Checkpoint { crc, ..record }.encode_to_vec()
     }
 
-    /// Reads the record of a stream that goes on. A promotion is an error, so that no writer can
-    /// overlook one.
+    /// Decodes the checkpoint of an active stream. A promotion record is an error, so that no
+    /// writer can overlook it.
     pub fn decode(bytes: &[u8]) -> Result<Self, CheckpointError> {
         match StreamRecord::decode(bytes)? {
             StreamRecord::Following(checkpoint) => Ok(checkpoint),
@@ -238,7 +241,7 @@ fn decode_releases(releases: &[String]) -> Result<Option<Span>, CheckpointError>
     }
 }
 
-/// Of a record without one.
+/// The record's `crc` field must be 0.
 fn checksum(record: &checkpointpb::Checkpoint) -> u32 {
     crc32c::crc32c(&record.encode_to_vec())
 }

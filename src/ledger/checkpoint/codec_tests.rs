@@ -1,4 +1,4 @@
-//! The checkpoint as it is stored.
+//! Tests of the checkpoint's stored format.
 
 use super::*;
 use crate::ledger::checkpoint::Holder;
@@ -60,7 +60,7 @@ fn checkpoint() -> Checkpoint {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn checkpoint_round_trips() {
     let mut written = checkpoint();
     assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
     for basis in [Basis::Ledger, Basis::Content, Basis::Revisions] {
@@ -86,7 +86,7 @@ fn what_is_written_is_read_back() {
 }
 
 #[test]
-fn what_another_version_wrote_is_refused() {
+fn unknown_formats_phases_and_fields_are_rejected() {
     let mut record = checkpointpb::Checkpoint::decode(&*checkpoint().encode()).unwrap();
     record.phase = 9;
     record.crc = 0;
@@ -115,7 +115,7 @@ fn what_another_version_wrote_is_refused() {
 }
 
 #[test]
-fn no_bit_may_change() {
+fn any_flipped_bit_is_detected() {
     let whole = checkpoint().encode();
     for bit in 0..whole.len() * 8 {
         let mut changed = whole.clone();

@@ -1,31 +1,33 @@
-//! An entry that deletes more keys than one transaction can name. Pure.
+//! The checkpoint's record of a bulk deletion: an entry that deletes more keys than fit into one
+//! transaction. Pure.
 //!
-//! The keys are attached to a lease of the stream's own, and its end deletes all of them in one
-//! revision.
+//! The keys are attached to a temporary lease in the standby. Revoking that lease deletes all of
+//! them in one revision.
 
 use super::{Checkpoint, CheckpointError, Phase};
 use crate::etcd::fingerprint::Fingerprint;
 use crate::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use crate::etcd::pb::checkpointpb;
 
-/// A deletion that is under way, and the checkpoint's position once it is done.
+/// A bulk deletion in progress, and the checkpoint's position once it has finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     pub lease: LeaseId,
-    /// Every key is attached to the lease, which may have ended already.
+    /// True once every key is attached to the lease, which may already have been revoked.
     pub is_attached: bool,
     pub index: RaftIndex,
     pub term: Term,
     pub fingerprint: Fingerprint,
-    /// The primary's, after the entry.
+    /// The primary's revision after the entry.
     pub revision: Revision,
-    /// The ledger's journals up to this one name the keys.
+    /// The deleted keys are listed in the journals from the checkpoint's `next_journal` up to, but
+    /// not including, this number.
     pub next_journal: u64,
 }
 
 impl Deletion {
-    /// The lease for an entry. No other process and no other entry has the same one, so that a
-    /// request that arrives late finds no other deletion.
+    /// The lease id for deleting an entry's keys. It differs between instances and between entries,
+    /// so that a delayed request cannot affect another deletion.
     #[must_use]
     pub fn lease_of(index: RaftIndex, writer: u64) -> LeaseId {
         let positive = (writer ^ index.0) & i64::MAX.cast_unsigned();
@@ -61,12 +63,12 @@ impl Deletion {
 }
 
 impl Checkpoint {
-    /// The lease of the deletion has ended.
+    /// Moves the checkpoint past the bulk deletion. Call once its lease has been revoked.
     pub fn finish_deletion(&mut self) {
         let Some(done) = self.deletion.take() else {
             return;
         };
-        // Otherwise a snapshot is due, regardless of the keys.
+        // In any other phase a snapshot must be installed anyway, so the position is not advanced.
         if self.phase == Phase::Streaming {
             self.index = done.index;
             self.term = done.term;

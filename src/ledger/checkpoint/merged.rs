@@ -1,11 +1,12 @@
-//! The revisions in which an aligned standby's history is not the primary's. Pure.
+//! The range of revisions in which an aligned standby's history differs from the primary's. Pure.
 //!
-//! A read or a watch there would mislead a client, so a promotion compacts them away.
+//! A read or a watch at these revisions would mislead a client, so a promotion compacts the standby
+//! past them.
 
 use crate::etcd::ids::Revision;
 use crate::etcd::pb::checkpointpb;
 
-/// The first and the last such revision. Exact ones may lie between them.
+/// The first and the last merged revision, inclusive. Revisions in between may be exact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merged {
     pub first: Revision,
@@ -13,8 +14,9 @@ pub struct Merged {
 }
 
 impl Merged {
-    /// For a transaction that takes the standby from the primary's revision `from` to `to`, and
-    /// that gets the standby's revision `at`, which may be earlier or later.
+    /// The range affected by a transaction that takes the standby from the primary's revision
+    /// `from` to `to`, and that commits at the standby's revision `at`, which may be lower or
+    /// higher.
     #[must_use]
     pub fn between(from: Revision, to: Revision, at: i64) -> Self {
         Self {
@@ -23,7 +25,7 @@ impl Merged {
         }
     }
 
-    /// The smallest range that holds both.
+    /// The smallest range that contains both ranges.
     #[must_use]
     pub fn with(self, other: Option<Self>) -> Self {
         other.map_or(self, |other| Self {
@@ -32,7 +34,8 @@ impl Merged {
         })
     }
 
-    /// The compaction that hides them: etcd still serves a watch from the compact revision itself.
+    /// The lowest compact revision that hides the range. It is one past the end, because etcd still
+    /// serves a watch that starts at the compact revision.
     #[must_use]
     pub fn hidden_by(self) -> Revision {
         Revision(self.last.0 + 1)
@@ -58,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_covers_where_a_change_belongs_and_where_it_went() {
+    fn range_covers_the_primary_and_standby_revisions_of_a_change() {
         let range = |at| {
             let merged = Merged::between(Revision(10), Revision(20), at);
             (merged.first.0, merged.last.0)

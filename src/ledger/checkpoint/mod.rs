@@ -1,4 +1,7 @@
-//! The position that the standby durably holds, and how much of it may be acknowledged.
+//! The checkpoint: the record, written with each batch, of how far the standby has replicated. The
+//! learner acknowledges no entry beyond it, and a new instance resumes from it. The directory
+//! contains the record, its codec, one file per group of fields, and the promotion record that
+//! replaces it when the stream ends.
 
 mod codec;
 mod deletion;

@@ -1,25 +1,26 @@
-//! Whether a standby has the primary's revisions, and where it has left them. Pure.
+//! Tracks in the checkpoint whether the standby is aligned with the primary's revisions, and where
+//! its history differs. Pure.
 
 use super::{Checkpoint, Merged};
 use crate::etcd::ids::Revision;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Numbering {
-    /// As few revisions as possible. A standby never returns from that.
+    /// The standby has its own revisions, as few as possible. It never becomes aligned again.
     Own,
-    /// It was restored from a database of the primary, or was new together with it, and gets one
-    /// transaction for each revision.
+    /// The standby was restored from a database of the primary, or both clusters started empty. It
+    /// gets one transaction per revision.
     Aligned {
-        /// Where its history is not the primary's.
+        /// The revisions in which the standby's history differs from the primary's.
         merged: Option<Merged>,
-        /// The revision that this record is meant to get, until [`Checkpoint::landed_at`] has seen
-        /// which one it got.
+        /// The revision at which this record is expected to commit. Cleared when
+        /// [`Checkpoint::landed_at`] has compared it with the actual revision.
         meant_for: Option<i64>,
     },
 }
 
 impl Numbering {
-    /// For a standby that begins.
+    /// The initial value for a new stream.
     #[must_use]
     pub fn new(is_aligned: bool) -> Self {
         match is_aligned {
@@ -46,28 +47,29 @@ impl Checkpoint {
         }
     }
 
-    /// Notes that these revisions of an aligned standby are not the primary's either.
+    /// Extends the merged range of an aligned standby by these revisions.
     pub fn add_merged(&mut self, more: Merged) {
         if let Numbering::Aligned { merged, .. } = &mut self.numbering {
             *merged = Some(more.with(*merged));
         }
     }
 
-    /// Notes that the transaction from the primary's revision `from` to this checkpoint, which gets
-    /// the standby's revision `at`, gives an aligned standby another history.
+    /// Marks as merged the revisions of a transaction that leads from the primary's revision `from`
+    /// to this checkpoint, and commits at the standby's revision `at`.
     pub fn note_merged(&mut self, from: Revision, at: i64) {
         self.add_merged(Merged::between(from, self.revision, at));
     }
 
-    /// The record is meant to get this revision of the standby.
+    /// Sets the standby's revision at which this record is expected to commit.
     pub fn aim_at(&mut self, at: i64) {
         if let Numbering::Aligned { meant_for, .. } = &mut self.numbering {
             *meant_for = Some(at);
         }
     }
 
-    /// The record got this revision of the standby. If it was meant for another one, a foreign
-    /// write has shifted the history.
+    /// Takes the standby's revision at which this record committed. If that is not the expected
+    /// one, another client's write has shifted the history, and the affected revisions are marked
+    /// as merged.
     pub fn landed_at(&mut self, at: i64) {
         if let Numbering::Aligned { meant_for, .. } = &mut self.numbering
             && let Some(meant) = meant_for.take().filter(|meant| *meant != at)
@@ -76,7 +78,8 @@ impl Checkpoint {
         }
     }
 
-    /// True if the primary still serves revisions that an aligned standby has merged.
+    /// True if the primary has not yet compacted the revisions that are merged in an aligned
+    /// standby.
     #[must_use]
     pub fn lacks_history(&self) -> bool {
         self.merged()

@@ -1,23 +1,24 @@
-//! Where the primary's state at a checkpoint is kept. Pure.
+//! The checkpoint's pointer to the ledger records that make up the primary state. Pure.
 
 use super::CheckpointError;
 use crate::etcd::pb::checkpointpb;
 
-/// No generation and no journal has a number as high: a thousand a second take a million years.
+/// A sanity limit on generation and journal numbers: at a thousand per second, reaching it takes a
+/// million years.
 const NUMBER_MAX: u64 = 1 << 55;
 
-/// Which records of the ledger count.
+/// Identifies the ledger's live records. All other ledger records are garbage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LedgerExtent {
-    /// Of the base.
+    /// The generation of the base.
     pub generation: u64,
-    /// How many records the base has, numbered from 0.
+    /// The number of chunks in the base, which are numbered from 0.
     pub base_chunks: u32,
-    /// The first journal to take in after the base.
+    /// The first journal to apply after the base.
     pub first_journal: u64,
-    /// One after the last.
+    /// The number after the last journal.
     pub next_journal: u64,
-    /// How many changes of the group with the number `next_journal` count after the journals.
+    /// How many changes of the group numbered `next_journal` to apply after the journals.
     pub grouped: u32,
     /// The random bytes from which the key of all digests is derived.
     pub digest_key: [u8; 32],

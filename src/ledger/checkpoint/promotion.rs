@@ -1,7 +1,7 @@
-//! The last phase of a stream's record. Pure.
+//! The promotion record, which replaces the checkpoint when the standby is promoted. Pure.
 //!
-//! No process of the stream gets past it: its transactions compare a mod revision that has changed,
-//! and a first contact ends here.
+//! The record fences the stream. A running instance's transactions fail, because they compare the
+//! checkpoint key's mod revision, and a new instance stops when it reads the record.
 
 use prost::Message as _;
 
@@ -12,35 +12,37 @@ const SEPARATE_FORMAT: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promotion {
-    /// As it was when the standby was fenced, but for `writer` and `batch`.
+    /// The checkpoint at the time of fencing, except for `writer` and `batch`.
     pub checkpoint: Checkpoint,
-    /// When that was, in seconds since 1970.
+    /// When the stream was fenced, in Unix seconds.
     pub time: u64,
     pub step: PromotionStep,
-    /// The standby's revision then, or an earlier one after the stream's last write.
+    /// The standby's revision at the time of fencing, or an earlier one after the stream's last
+    /// write.
     pub fenced_at: i64,
-    /// Our user since then; empty without auth.
+    /// The user as whom etcd-syncer logs in since the promotion; empty without auth.
     pub user: String,
-    /// The revision to which the standby was raised, beyond all that clients can have seen; 0 if it
-    /// was not.
+    /// The revision to which the standby was bumped, above any that clients can have seen; 0 if it
+    /// was not bumped.
     pub raised_to: i64,
-    /// Keys with a lease that an aligned standby created in other revisions than the primary. Locks
-    /// and elections go by it, if the key had its lease from the beginning.
+    /// The number of leased keys whose create revision in an aligned standby differs from the
+    /// primary's. Locks and elections are ordered by create revision, so this matters for keys that
+    /// were created with their lease.
     pub strayed_keys: u64,
-    /// Keys without a lease that were written again, as they had another mod revision than on the
-    /// primary.
+    /// The number of keys without a lease that were rewritten because their mod revision differed
+    /// from the primary's.
     pub rewritten_keys: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PromotionStep {
-    /// No process of the stream writes any more.
+    /// No instance can write to the stream any more.
     Fenced,
-    /// Every lease of the primary exists, with its own TTL.
+    /// Every lease of the primary exists in the standby, with its original TTL.
     Granted,
     /// Keys are attached to their leases.
     Attached,
-    /// Clients may come.
+    /// The standby is ready for clients.
     Open,
 }
 
@@ -52,7 +54,8 @@ const STEPS: [(u32, PromotionStep); 4] = [
 ];
 
 impl Promotion {
-    /// A watch that has seen no later revision resumes below the promotion's compaction.
+    /// The highest last-seen revision for which a resumed watch starts below the promotion's
+    /// compaction, and is therefore cancelled as compacted. None if there is no such revision.
     #[must_use]
     pub fn told_up_to(&self) -> Option<i64> {
         let hidden = self
@@ -82,7 +85,8 @@ impl Promotion {
         }))
     }
 
-    /// Reads the separate record that formats 4 and 5 had, which the standby `created` then.
+    /// Decodes the promotion record of formats 4 and 5, which had its own key. `created` is the
+    /// standby's revision at which that key was created.
     pub fn decode_separate(bytes: &[u8], created: i64) -> Result<Self, CheckpointError> {
         let mut record =
             checkpointpb::Promotion::decode(bytes).map_err(|_| CheckpointError::Bytes)?;
@@ -118,7 +122,7 @@ impl Promotion {
     }
 }
 
-/// Of the checksum's field with its tag.
+/// The encoded size of the checksum field, including its tag.
 const CRC_BYTES: usize = 5;
 
 #[cfg(test)]
@@ -129,7 +133,7 @@ mod tests {
     use crate::pipeline::scope::Prefixes;
 
     #[test]
-    fn what_is_written_is_read_back_and_no_bit_may_change() {
+    fn promotion_round_trips_and_any_flipped_bit_is_detected() {
         for (_, step) in STEPS {
             let written = Promotion {
                 checkpoint: Checkpoint::beginning(ClusterId(7), [1; 32], Prefixes::default()),

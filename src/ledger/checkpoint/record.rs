@@ -1,5 +1,5 @@
-//! The checkpoint: the record in the standby that says up to which entry the standby holds the
-//! primary's effects. Pure.
+//! The checkpoint's fields, and how each update advances them. The checkpoint records up to which
+//! entry the standby has replicated the primary. Pure.
 
 use raft::eraftpb::ConfState;
 
@@ -15,12 +15,14 @@ use crate::pipeline::scope::{Prefixes, Scope};
 pub struct Checkpoint {
     pub source: RecordedSource,
     pub primary: ClusterId,
-    /// Our member in it.
+    /// The learner's member id in the primary.
     pub member: MemberId,
-    /// The standby holds the effects of exactly the entries up to here; 0 before the first.
+    /// The standby contains the effects of exactly the entries up to this index; 0 before the first
+    /// entry.
     pub index: RaftIndex,
     pub term: Term,
-    /// Of the same one; none if only a snapshot of it was seen.
+    /// The fingerprint of the entry at `index`; None if that entry arrived only as part of a
+    /// snapshot.
     pub fingerprint: Option<Fingerprint>,
     /// The primary's voters at that index.
     pub voters: Vec<MemberId>,
@@ -28,39 +30,43 @@ pub struct Checkpoint {
     pub learners: Vec<MemberId>,
     /// The primary's revision at that index.
     pub revision: Revision,
-    /// The primary's compact revision there, -1 before the first compaction.
+    /// The primary's compact revision at that index; -1 before the first compaction.
     pub compact_revision: Revision,
     pub phase: Phase,
-    /// The process that wrote this record, drawn at random when it started.
+    /// The id of the instance that wrote this record, chosen at random when it started.
     pub writer: u64,
-    /// Number of the batch among those of that writer, from 1; 0 for the first contact.
+    /// The batch's sequence number for that writer, from 1; 0 for the stream's initial checkpoint.
     pub batch: u64,
-    /// Where the primary's state at the index is kept.
+    /// The ledger records that contain the primary state at `index`.
     pub ledger: LedgerExtent,
-    /// Set while keys of the standby may still have leases, as an older version gave them. The
-    /// lease named here may have ended there already, with its keys.
+    /// Set while keys in the standby may still be attached to leases, as an older etcd-syncer
+    /// release wrote them. The lease given here may already have been revoked in the standby, with
+    /// its keys.
     pub detaching: Option<LeaseId>,
-    /// Which keys are replicated, and under which names.
+    /// Which keys are replicated, and how their prefixes are rewritten.
     pub scope: Prefixes,
-    /// When it was written, in seconds since 1970; 0 if that is not known.
+    /// When this record was written, in Unix seconds; 0 if unknown.
     pub time: u64,
-    /// The releases of etcd that may apply the next entry, unless a member starts before it.
+    /// The range of etcd versions that may apply the next entry, unless a member starts before that
+    /// entry.
     pub releases: Option<Span>,
-    /// Set if the primary was frozen at that index, for a switch-over: the member of its alarms.
-    /// The standby has all its keys and leases then, as long as it stays so.
+    /// Set if the primary was frozen for a switchover at `index`: the member id in the freeze's
+    /// alarms. While the primary remains frozen, the standby has all of its keys and leases.
     pub frozen: Option<MemberId>,
-    /// The replica that wrote it; none if something else did, such as a replay.
+    /// The instance that wrote this record; None for other writers, such as a replay from files.
     pub holder: Option<Holder>,
     pub numbering: Numbering,
-    /// The standby held the entries up to here before it was emptied, and does not yet again; else
-    /// 0.
+    /// The index that the standby had reached before it was emptied; 0 once it has caught up with
+    /// that index, or if it was never emptied.
     pub held_before: RaftIndex,
-    /// Keys of the next entry may be gone already. It comes first for the next writer.
+    /// A bulk deletion in progress: keys that the next entry deletes may already be gone. The next
+    /// writer must finish it first.
     pub deletion: Option<Deletion>,
-    /// A snapshot is to be compared with the standby's own keys, which are whole until then.
+    /// A resync was requested: a snapshot is to be compared with the standby's actual keys. The
+    /// standby remains consistent until then.
     pub resync: bool,
-    /// The primary is known to be at least so many entries ahead. Its clients have
-    /// seen them, even if the standby never gets them.
+    /// The primary is known to be at least this many entries ahead. Its clients have seen those
+    /// entries, even if the standby never receives them.
     pub backlog: u64,
 }
 
@@ -68,8 +74,8 @@ pub struct Checkpoint {
 pub enum Phase {
     /// Following the log: the standby is consistent at the checkpoint's index.
     Streaming,
-    /// A snapshot of the primary is being installed, or must be: the standby is somewhere between
-    /// the checkpoint's index and the snapshot's, and not consistent.
+    /// A snapshot of the primary is being installed, or must be. The standby is somewhere between
+    /// the checkpoint's index and the snapshot's, and is not consistent at either.
     Installing {
         /// The snapshot's index; 0 if none is known yet.
         index: RaftIndex,
@@ -80,7 +86,8 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// A snapshot must be compared with the standby's own keys, and none is known yet.
+    /// A snapshot must be compared with the standby's actual keys, and no snapshot has been
+    /// received yet.
     pub const BY_CONTENT: Self = Self::Installing {
         index: RaftIndex(0),
         term: Term(0),
@@ -91,28 +98,29 @@ impl Phase {
 /// The source of truth for a standby's contents while a snapshot is being installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Basis {
-    /// The ledger, which is kept up to date with each key that is written.
+    /// The ledger, which is updated with each key that is written.
     Ledger,
-    /// The standby's own keys: of some the ledger knows nothing.
+    /// The standby's actual keys, because the ledger does not describe all of them.
     Content,
-    /// The ledger, and the snapshot's history is replayed in order: the standby holds the primary's
-    /// keys as they were at the checkpoint's revision.
+    /// The ledger, while the snapshot's history is replayed in order. The standby contains the
+    /// primary's keys as of the checkpoint's revision.
     Revisions,
 }
 
-/// In the place of our member id.
+/// Stored in place of the learner's member id when the primary's history has diverged from the
+/// standby's.
 const OF_ANOTHER_HISTORY: MemberId = MemberId(u64::MAX);
 
 impl Checkpoint {
     /// # Errors
-    /// If the stored prefixes are not a valid scope for this version.
+    /// If the stored prefixes are not a valid scope for this release.
     pub fn checked_scope(&self) -> Result<Scope, Fatal> {
         let scope = Scope::new(self.scope.clone());
         scope.map_err(|error| Fatal::new(Exit::ForeignCheckpoint, error.to_string()))
     }
 
-    /// Of a standby that holds nothing of the primary yet, and that was never written. The
-    /// ledger is empty, and its digests are made with `digest_key`.
+    /// The checkpoint of a standby to which nothing has been replicated yet. The ledger is empty,
+    /// and its digests use `digest_key`.
     #[must_use]
     pub fn beginning(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
@@ -149,13 +157,14 @@ impl Checkpoint {
         matches!(self.source, RecordedSource::Watch(_))
     }
 
-    /// Revisions up to a later one; 0 for an earlier one.
+    /// How many revisions `revision` is ahead of the checkpoint; 0 if it is not ahead.
     #[must_use]
     pub fn distance_to(&self, revision: Revision) -> u64 {
         u64::try_from(revision.0 - self.revision.0).unwrap_or(0)
     }
 
-    /// A snapshot at this index and revision is installed next. The backlog may reach beyond it.
+    /// Recomputes `backlog` before a snapshot at this index and revision is installed: the
+    /// revisions up to the snapshot, plus any known backlog beyond it.
     pub fn expect_snapshot(&mut self, index: RaftIndex, revision: Revision) {
         let revisions = self.distance_to(revision);
         let covered = match self.source {
@@ -166,10 +175,10 @@ impl Checkpoint {
         self.backlog = revisions + self.backlog.saturating_sub(covered);
     }
 
-    /// Moves it past an update.
+    /// Moves the checkpoint past an update.
     pub fn advance(&mut self, update: &Update) {
         self.backlog = self.backlog.saturating_sub(match update.origin {
-            // A watch of a prefix passes the revisions of other keys in one update.
+            // A watch on a prefix skips the revisions of other keys in a single update.
             UpdateOrigin::Entry(..) => self.distance_to(update.position.revision).max(1),
             UpdateOrigin::History | UpdateOrigin::Installed(_) => {
                 self.distance_to(update.position.revision)
@@ -181,7 +190,7 @@ impl Checkpoint {
                 (self.term, self.fingerprint) = (term, Some(fingerprint))
             }
             UpdateOrigin::Installed(term) => {
-                // A snapshot with a term is a place in the raft log again.
+                // A snapshot with a term came from raft, so the index is a raft index again.
                 if term > Term(0) {
                     self.source = RecordedSource::Raft;
                 }
@@ -222,8 +231,8 @@ impl Checkpoint {
         self.learners = ids(&members.learners);
     }
 
-    /// Notes that the primary has another history than the standby: the next process,
-    /// and as whichever member, does not go on by itself.
+    /// Records that the primary's history has diverged from the standby's, so that no later
+    /// instance resumes automatically, whatever its member id.
     pub fn disown(&mut self) {
         self.member = OF_ANOTHER_HISTORY;
     }
@@ -233,8 +242,9 @@ impl Checkpoint {
         self.member == OF_ANOTHER_HISTORY
     }
 
-    /// True if a member with this raft index and revision is known to be of another history. Each
-    /// revision takes an entry, so in one history the lead of the index never falls.
+    /// True if a member with this raft index and revision is known to have a different history.
+    /// Each revision takes at least one entry, so within one history the index's lead over the
+    /// revision never shrinks.
     #[must_use]
     pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
         let lead = index.0.cast_signed().saturating_sub(revision.0);
@@ -242,8 +252,8 @@ impl Checkpoint {
         self.is_disowned() || (revision > self.revision && has_fallen)
     }
 
-    /// Has the next process that follows the primary compare a snapshot with the standby's own
-    /// keys.
+    /// Requests a resync: the next instance that replicates compares a snapshot with the standby's
+    /// actual keys.
     pub fn wants_resync(&mut self) {
         if self.is_whole() {
             self.resync = true;
@@ -252,7 +262,7 @@ impl Checkpoint {
         }
     }
 
-    /// True if a snapshot is being compared with the standby's own keys, or must be.
+    /// True if a snapshot is being compared with the standby's actual keys, or must be.
     #[must_use]
     pub fn is_by_content(&self) -> bool {
         match self.phase {
@@ -261,7 +271,7 @@ impl Checkpoint {
         }
     }
 
-    /// True if the standby holds the primary's keys as they were at one moment, so that it can be
+    /// True if the standby contains the primary's keys as of one point in time, so that it can be
     /// promoted.
     #[must_use]
     pub fn is_whole(&self) -> bool {
@@ -278,7 +288,7 @@ mod tests {
     use crate::pipeline::resolve::{Change, Position};
 
     #[test]
-    fn a_snapshot_leaves_the_backlog_that_lies_beyond_it() {
+    fn backlog_beyond_a_snapshot_remains_after_its_installation() {
         for (index, revision, left) in [(3_000, 3_001, 6_000), (9_000, 11, 0), (20_000, 15_000, 0)]
         {
             let mut held = Checkpoint::beginning(ClusterId(1), [0; 32], Prefixes::default());

@@ -1,14 +1,15 @@
-//! The kind of source that wrote a checkpoint. Pure.
+//! The checkpoint's record of which kind of source wrote it: raft, a watch or ZooKeeper. Pure.
 
 use super::zookeeper::Mark;
 use crate::etcd::pb::checkpointpb::{self, checkpoint};
 
-/// Only for `Raft` is the checkpoint's index one of the primary's log. Other sources count their
-/// updates with it.
+/// The checkpoint's index is an index of the primary's raft log only for `Raft`. Other sources use
+/// it to count their updates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordedSource {
     Raft,
-    /// With a lower bound of the primary's raft index less its revision.
+    /// Contains a lower bound for the primary's raft index minus its revision, which only a restore
+    /// can lower.
     Watch(Option<i64>),
     ZooKeeper(Mark),
 }

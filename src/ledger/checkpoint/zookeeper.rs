@@ -1,7 +1,8 @@
-//! The part of a checkpoint that only a stream from ZooKeeper has. Pure.
+//! The checkpoint fields of a stream from ZooKeeper, re-exported from the generated protobuf types.
+//! Pure.
 
 pub use crate::etcd::pb::checkpointpb::ZooKeeper as Mark;
 pub use crate::etcd::pb::checkpointpb::zoo_keeper::{Anchor, Census, Hold};
 
-// prost leaves it out for a message with a list of messages.
+// prost does not derive `Eq` for a message with a repeated message field.
 impl Eq for Mark {}

@@ -1,4 +1,4 @@
-//! Why a file is not a sound bbolt database.
+//! Errors for a file that is unreadable or not a valid bbolt database.
 
 use std::io;
 
@@ -61,7 +61,7 @@ pub enum PageFlaw {
     ElementMisplaced(u16),
     #[error("element {0} ends past the page")]
     ElementOutOfPage(u16),
-    /// Keys have from one to 32768 bytes.
+    /// Valid keys have 1 to 32768 bytes.
     #[error("the key of element {0} has {1} bytes")]
     KeyLength(u16, u32),
     #[error("the flags of element {0} are {1:#x}")]

@@ -1,30 +1,31 @@
-//! The meta pages: the first two pages of a file, of which the newer valid one counts.
+//! Reads and writes bbolt's meta pages: the first two pages of a file, of which the newer valid one
+//! is used.
 
 use super::{BboltError, PageSource, u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// Bytes in a page, a power of two.
+    /// The page size, a power of two.
     pub page_bytes: u64,
-    /// The root page of the bucket of buckets.
+    /// The root page of the root bucket, which lists all buckets.
     pub root: u64,
-    /// The first page that was never in use: pages from here on mean nothing.
+    /// The first page that was never used. Pages from here on are not part of the database.
     pub high_water: u64,
-    /// The transaction that wrote it.
+    /// The transaction that wrote this meta page.
     pub txid: u64,
 }
 
 impl Meta {
-    /// How many bytes the database has; a file may go on after it.
+    /// The size of the database. The file may be longer.
     #[must_use]
     pub fn database_bytes(&self) -> u64 {
-        // `choose` found it to be no more than the file has.
+        // Never saturates: `choose` checked this product against the file size.
         self.page_bytes.saturating_mul(self.high_water)
     }
 
-    /// The newer valid meta page.
+    /// Reads the newer valid meta page.
     ///
-    /// Either page can be the newer one: saved snapshots have it on page 0.
+    /// Either page can be the newer one. In a saved snapshot it is page 0.
     ///
     /// # Source
     /// bbolt `db.go`, `getPageSize`, `mmap`, `meta`.
@@ -45,7 +46,8 @@ impl Meta {
         chosen.ok_or(BboltError::NoMeta)?.checked(size)
     }
 
-    /// A valid second meta page in a file whose first one is not.
+    /// Finds the second meta page by trying each page size, for a file whose first meta page is
+    /// invalid.
     fn search<S: PageSource + ?Sized>(source: &S) -> Result<Option<Self>, BboltError> {
         for shift in 0..=PAGE_SHIFT_MAX {
             let offset = PAGE_BYTES_MIN << shift;
@@ -76,8 +78,8 @@ impl Meta {
         (is_valid && is_size).then_some(meta)
     }
 
-    /// The head of a meta page, with the freelist on page `freelist`. Transactions alternate
-    /// between the two meta pages.
+    /// Encodes the start of a meta page whose freelist is on page `freelist`. Transactions
+    /// alternate between the two meta pages.
     pub(super) fn encode(&self, freelist: u64) -> Vec<u8> {
         let mut page = [self.txid % 2, META].map(u64::to_le_bytes).concat();
         let page_bytes = u32::try_from(self.page_bytes).unwrap_or_default();
@@ -106,7 +108,7 @@ impl Meta {
     }
 }
 
-/// The head of the page at `offset`; None beyond the end of the file.
+/// Reads the start of the page at `offset`; None if that is beyond the end of the file.
 fn head<S: PageSource + ?Sized>(
     source: &S,
     offset: u64,
@@ -134,14 +136,14 @@ const VERSION: u32 = 2;
 const PAGE_BYTES_MIN: u64 = 1024;
 /// Pages have up to 16 MiB.
 const PAGE_SHIFT_MAX: u32 = 14;
-/// Two meta pages, a freelist and a root, in the emptiest database.
+/// An empty database has two meta pages, a freelist and a root.
 const PAGES_MIN: u64 = 4;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Of a snapshot that etcd 3.5.1 saved.
+    /// The meta page of a snapshot that etcd 3.5.1 saved.
     fn vector() -> Vec<u8> {
         let hex = "00000000000000000400000000000000edda0ced020000000010000000000000\
                    02000000000000000000000000000000ffffffffffffffff2a00000000000000\
@@ -150,7 +152,7 @@ mod tests {
         (0..hex.len()).step_by(2).map(byte).collect()
     }
 
-    /// Sets the transaction of a meta page, and its checksum.
+    /// Sets a meta page's transaction id and recomputes its checksum.
     fn signed(mut page: Vec<u8>, txid: u64) -> Vec<u8> {
         page[64..72].copy_from_slice(&txid.to_le_bytes());
         let sum = fnv_1a(&page[16..72]);
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_valid_page_counts_wherever_it_stands() {
+    fn newer_valid_meta_page_is_chosen_in_either_position() {
         let (old, new, junk) = (signed(vector(), 91), vector(), vec![7; 80]);
         assert_eq!(chosen(&file(&old, &new)), Ok(92));
         assert_eq!(chosen(&file(&new, &old)), Ok(92));
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_meta_pages_are_rejected() {
         let whole = file(&vector(), &vector());
         let cut = chosen(&whole[..172_031]).unwrap_err();
         assert!(cut.contains("cut short: it has 172031 bytes and the database 172032"));

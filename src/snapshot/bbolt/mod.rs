@@ -1,20 +1,21 @@
-//! Reads a bbolt database file: its buckets, and in each the keys with their values. Pure over a
-//! [`PageSource`]. [`BboltWriter`] makes a new one.
+//! Reads the buckets, keys and values of a file in the format of bbolt, etcd's storage engine,
+//! through a [`PageSource`]. [`BboltWriter`] creates a new file. The directory contains the meta
+//! page and page formats, a buffered page reader, the tree walk and the writer.
 //!
 //! ```text
 //! meta page --root page--> root bucket --name--> bucket --branch pages--> leaf pages --> elements
 //! ```
 //!
 //! - Only pages reachable from the meta page are read. The freelist is ignored: etcd on Linux does
-//!   not store it. Free pages hold stale content, so the file is never scanned.
-//! - Every page and element is checked before use, and no page is visited twice in one pass. So
-//!   work is bounded by the file size, and memory by the largest logical page ([`PAGE_BYTES_MAX`]),
-//!   one bit per page, and the index of one tree level: about 40 bytes per leaf page, 1 % of the
-//!   file.
+//!   not store it. Free pages contain stale data, so the file is never scanned.
+//! - Every page and element is validated before use, and no page is visited twice in one pass. Work
+//!   is therefore bounded by the file size. Memory is bounded by the largest logical page
+//!   ([`PAGE_BYTES_MAX`]), one bit per page, and the index of one tree level: about 40 bytes per
+//!   leaf page, or 1 % of the file.
 //! - A tree is walked level by level, without recursion. Leaves are visited in key order or in file
 //!   order; the latter reads a large file sequentially.
-//! - Deliberately absent: changes to a file, free pages, buckets inside buckets (etcd has none, so
-//!   they are refused), files of big-endian machines.
+//! - Not supported: modifying a file, free pages, nested buckets (etcd has none, so they are
+//!   rejected), and files from big-endian machines.
 //!
 //! # Source
 //! bbolt `internal/common/{page,meta,bucket,inode}.go`, `db.go`, `tx_check.go`, 1.3 to 1.5.
@@ -77,7 +78,7 @@ impl PageSource for [u8] {
     }
 }
 
-/// The four bytes at `at`, as bbolt on a little-endian machine writes a number.
+/// Reads a little-endian number. bbolt uses the byte order of the machine that writes the file.
 fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     let bytes = bytes.get(at..)?.first_chunk()?;
     Some(u32::from_le_bytes(*bytes))

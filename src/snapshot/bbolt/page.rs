@@ -1,4 +1,5 @@
-//! One page: its header, and its elements, each checked before it is passed on.
+//! Parses one branch or leaf page: its header, and its elements, each validated before it is
+//! returned.
 
 use super::{PageFlaw, u32_at, u64_at};
 
@@ -13,14 +14,14 @@ pub(super) enum PageKind {
 pub(super) struct PageHeader {
     pub(super) kind: PageKind,
     pub(super) count: u16,
-    /// The number of continuation pages.
+    /// The number of overflow pages that follow this page.
     pub(super) overflow: u32,
 }
 
 impl PageHeader {
-    /// The header of page `id`, which begins with these bytes.
+    /// Parses the header at the start of `page`, and checks that it belongs to page `id`.
     pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageFlaw> {
-        // No page is shorter than its header, so the numbers are there.
+        // These reads cannot fail, because no page is shorter than its header.
         let own = u64_at(page, 0).ok_or(PageFlaw::NoSuchPage)?;
         let flags_and_count = u32_at(page, 8).ok_or(PageFlaw::NoSuchPage)?.to_le_bytes();
         let overflow = u32_at(page, 12).ok_or(PageFlaw::NoSuchPage)?;
@@ -45,7 +46,7 @@ impl PageHeader {
     }
 }
 
-/// The keys that a page may hold: `lower <= key < upper`.
+/// The range of keys that a page may contain: `lower <= key < upper`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bounds<'a> {
     pub(super) lower: Option<&'a [u8]>,
@@ -59,11 +60,11 @@ pub(super) struct PageItem<'a> {
     pub(super) key: &'a [u8],
     /// Empty in a branch.
     pub(super) value: &'a [u8],
-    /// Where in the page the value begins.
+    /// Offset of the value within the page.
     pub(super) value_at: usize,
     /// The value describes a bucket.
     pub(super) is_bucket: bool,
-    /// In a branch: the number of a page.
+    /// The child's page id in a branch; 0 in a leaf.
     pub(super) child: u64,
 }
 
@@ -74,15 +75,15 @@ pub(super) struct PageItems<'a> {
     kind: PageKind,
     count: u16,
     next: u16,
-    /// Where the next element's key must begin: elements lie without gaps, so that no byte of a
-    /// page is passed on twice.
+    /// The offset at which the next element's key must start. Elements must be contiguous, so that
+    /// no byte of a page is returned twice.
     data: usize,
     last_key: Option<&'a [u8]>,
     bounds: Bounds<'a>,
 }
 
 impl<'a> PageItems<'a> {
-    /// The elements of a page with this header. `page`: all of it, with the pages that follow.
+    /// `page` must be the complete page, including its overflow pages.
     pub(super) fn of(
         page: &'a [u8],
         header: PageHeader,

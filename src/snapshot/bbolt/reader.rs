@@ -1,10 +1,11 @@
-//! Reads pages from a source, several at once where they lie together.
+//! Reads pages for the tree walk, and combines the reads of pages that are close together in the
+//! file.
 
 use super::page::{HEADER_BYTES, PageHeader};
 use super::{BboltError, PageFlaw, PageSource};
 
-/// The longest logical page that is read: a page with the overflow pages that belong to it. It must
-/// hold four values of the largest request that the primary's etcd takes, 1.5 MiB by default.
+/// The largest accepted logical page, which is a page with its overflow pages. It must fit four
+/// values of the primary's maximum request size, 1.5 MiB by default.
 pub const PAGE_BYTES_MAX: u64 = 512 << 20;
 
 /// Reads pages through one buffer.
@@ -14,7 +15,7 @@ pub(super) struct PageReader<'a, S: ?Sized> {
     page_bytes: u64,
     high_water: u64,
     buffer: Vec<u8>,
-    /// The page that the buffer begins with, and how many it holds.
+    /// The id of the first buffered page, and the number of buffered pages.
     first: u64,
     count: u64,
 }
@@ -31,7 +32,8 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
         }
     }
 
-    /// `id` must exist. `ahead` lists the pages that will be read next.
+    /// Reads the header of page `id`, which must exist. `ahead` lists the pages that will be read
+    /// next, for read-ahead.
     pub(super) fn header(
         &mut self,
         id: u64,
@@ -54,7 +56,7 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
         Ok(header)
     }
 
-    /// All of page `id`, whose header was read before, and where in the file it begins.
+    /// Returns page `id` with its overflow pages, and its offset in the file.
     pub(super) fn page(&mut self, id: u64, header: PageHeader) -> Result<(&[u8], u64), BboltError> {
         let count = u64::from(header.overflow) + 1;
         if !self.holds(id, count) {
@@ -72,7 +74,7 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
         id >= self.first && id.saturating_add(count) <= self.first.saturating_add(self.count)
     }
 
-    /// The bytes of a page that the buffer holds.
+    /// Returns a page from the buffer, which must already contain it.
     fn held(&self, id: u64, bytes: usize) -> &[u8] {
         let start = id.saturating_sub(self.first) * self.page_bytes;
         let start = usize::try_from(start).unwrap_or(usize::MAX);
@@ -80,7 +82,7 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
         page.get(..bytes).unwrap_or(page)
     }
 
-    /// How many pages from `id` on are worth reading at once.
+    /// The number of pages to read at once, starting at `id`.
     fn run(&self, id: u64, ahead: impl Iterator<Item = u64>) -> u64 {
         let max = (RUN_BYTES_MAX / self.page_bytes).max(1);
         let gap_max = GAP_BYTES_MAX / self.page_bytes;
@@ -92,7 +94,7 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
             }
             last = next;
         }
-        // A page that goes on after the last one is read again as a whole.
+        // If the last page has overflow pages, it is read again in full later.
         (last - id + 1).min(self.high_water.saturating_sub(id))
     }
 
@@ -114,5 +116,5 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
 const RUN_BYTES_MAX: u64 = 1 << 20;
 /// Reading across a gap this small is cheaper than a second read.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// A buffer that grew beyond this for one long page is freed afterwards.
+/// A buffer that grew beyond this for one large page is freed afterwards.
 const BUFFER_BYTES_KEPT: usize = 16 << 20;

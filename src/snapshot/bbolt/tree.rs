@@ -1,11 +1,11 @@
-//! Walks the page trees of buckets, level by level.
+//! Opens a bbolt database, lists its buckets, and walks each bucket's B+tree level by level.
 
 use super::page::{Bounds, HEADER_BYTES, PageHeader, PageItem, PageItems, PageKind};
 use super::reader::PageReader;
 use super::visited::Visited;
 use super::{BboltError, Meta, PageFlaw, PageSource, u64_at};
 
-/// More levels than any tree has: a branch page has at least two children wherever bbolt wrote it.
+/// Deeper than any real tree, since bbolt gives every branch page at least two children.
 pub(super) const DEPTH_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -20,15 +20,15 @@ pub struct NamedBucket {
     pub bucket: Bucket,
 }
 
-/// The location of a bucket's content. It can be walked once.
+/// The location of a bucket's content. Walking the bucket consumes this value.
 #[derive(Debug)]
 pub struct Bucket(BucketRoot);
 
 #[derive(Debug)]
 enum BucketRoot {
-    /// In a tree with this root.
+    /// The root page of the bucket's tree.
     Tree(u64),
-    /// In these bytes of the file, which lie in this page.
+    /// An inline bucket: `bytes` bytes at file offset `at`, within `page`.
     Inline { page: u64, at: u64, bytes: usize },
 }
 
@@ -36,7 +36,7 @@ enum BucketRoot {
 pub struct Element<'a> {
     pub key: &'a [u8],
     pub value: &'a [u8],
-    /// Where in the file the value begins.
+    /// File offset of the value.
     pub value_at: u64,
 }
 
@@ -49,7 +49,7 @@ pub enum Order {
 }
 
 impl<S: PageSource> Database<S> {
-    /// Reads and checks the meta pages.
+    /// Reads and validates the meta pages.
     pub fn open(source: S) -> Result<Self, BboltError> {
         let meta = Meta::choose(&source)?;
         Ok(Self { source, meta })
@@ -60,7 +60,7 @@ impl<S: PageSource> Database<S> {
         &self.meta
     }
 
-    /// The top-level buckets, ascending by name, and a walker for them.
+    /// Returns a walker and the top-level buckets, sorted by name.
     pub fn buckets(&self) -> Result<(Walker<'_, S>, Vec<NamedBucket>), BboltError> {
         let (root, high_water) = (self.meta.root, self.meta.high_water);
         let mut walker = Walker {
@@ -101,7 +101,7 @@ impl BucketRoot {
     }
 }
 
-/// Walks buckets of one database; no page is reached twice by one walker.
+/// Walks the buckets of one database, and fails if it reaches any page twice.
 #[derive(Debug)]
 pub struct Walker<'a, S> {
     reader: PageReader<'a, S>,
@@ -109,7 +109,7 @@ pub struct Walker<'a, S> {
     high_water: u64,
 }
 
-/// An element of a leaf, and where it was found.
+/// An element of a leaf, and its location.
 struct LeafItem<'a> {
     page: u64,
     /// File offset of the page, which may be inline in a bucket's value.
@@ -124,7 +124,7 @@ impl LeafItem<'_> {
 }
 
 impl<S: PageSource> Walker<'_, S> {
-    /// Stops at the first error of `visit`.
+    /// Calls `visit` for each element of the bucket, and stops at the first error.
     pub fn walk<E: From<BboltError>>(
         &mut self,
         bucket: Bucket,
@@ -170,7 +170,8 @@ impl<S: PageSource> Walker<'_, S> {
         Err(PageFlaw::TooDeep.of(page).into())
     }
 
-    /// Visits the elements of a level's leaves, or returns the level below its branches.
+    /// For a level of leaves, visits their elements. For a level of branches, returns the level
+    /// below.
     fn walk_level<E: From<BboltError>>(
         &mut self,
         level: &TreeLevel,
@@ -184,7 +185,7 @@ impl<S: PageSource> Walker<'_, S> {
             for more in 1..=u64::from(header.overflow) {
                 self.claim(page.id.saturating_add(more))?;
             }
-            // In a B+tree that bbolt wrote all leaves lie at one depth.
+            // In a valid B+tree, all leaves are at the same depth.
             if *kind.get_or_insert(header.kind) != header.kind {
                 return Err(PageFlaw::Uneven.of(page.id).into());
             }
@@ -235,7 +236,7 @@ impl<S: PageSource> Walker<'_, S> {
         }
     }
 
-    /// Marks a page as reached.
+    /// Marks a page as visited. Fails if it does not exist or was visited before.
     fn claim(&mut self, id: u64) -> Result<(), BboltError> {
         if !(2..self.high_water).contains(&id) {
             return Err(PageFlaw::NoSuchPage.of(id));
@@ -247,11 +248,11 @@ impl<S: PageSource> Walker<'_, S> {
     }
 }
 
-/// The pages of one depth of a tree.
+/// The pages at one depth of a tree.
 #[derive(Debug, Default)]
 struct TreeLevel {
     pages: Vec<LevelPage>,
-    /// The separator keys, concatenated, and the end of each.
+    /// The separator keys, concatenated, and the end offset of each.
     keys: Vec<u8>,
     ends: Vec<usize>,
 }
@@ -276,7 +277,7 @@ impl TreeLevel {
         }
     }
 
-    /// Adds the children of a branch, and returns the place of the first.
+    /// Adds the children of a branch, and returns the index of the first child in `pages`.
     fn take(&mut self, items: &mut PageItems<'_>, parent: Bounds<'_>) -> Result<usize, PageFlaw> {
         let children = self.pages.len();
         while let Some(item) = items.next()? {
@@ -314,7 +315,7 @@ impl TreeLevel {
         }
     }
 
-    /// The key at a place; None for a page without that bound.
+    /// Returns the separator key with this index; None for `UNBOUNDED`.
     fn key(&self, place: u32) -> Option<&[u8]> {
         let place = usize::try_from(place).ok()?;
         let end = *self.ends.get(place)?;

@@ -1,6 +1,7 @@
-//! One bit for each page of a database, so that no page is used twice.
+//! A bitmap of visited pages, with which the tree walk detects cycles and shared pages in a corrupt
+//! file.
 
-/// The pages that were reached in this pass over the file.
+/// The pages that this pass over the file has reached.
 #[derive(Clone, Debug)]
 pub(super) struct Visited {
     words: Vec<u64>,

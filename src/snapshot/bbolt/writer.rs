@@ -1,16 +1,18 @@
-//! Writes a new database, page after page. Pure over [`Write`] and [`Seek`].
+//! Writes a new bbolt database sequentially to any [`Write`] and [`Seek`] output, for seeds and for
+//! snapshots built from the client API.
 //!
 //! ```text
 //! pages 0 and 1   meta, written last
-//! page 2          a freelist without pages
-//! page 3 and on   the tree of each bucket, leaves before their branches, and that of all buckets
+//! page 2          an empty freelist
+//! page 3 and on   each bucket's tree, leaves before their branches; then the root bucket
 //! ```
 //!
-//! - Keys come in ascending order, so each page is written once, and full. Memory holds one page
-//!   for each level of one tree.
-//! - A branch has at least two children: bbolt panics when it merges one that has a single child.
-//! - Deliberately absent: inline buckets, which are a saving only, and pages of another size than
-//!   4096 bytes, which every bbolt takes.
+//! - Keys arrive in ascending order, so each page is filled completely and written once. Only one
+//!   page per level of the current tree is in memory.
+//! - Every branch gets at least two children: bbolt panics when it merges a branch with a single
+//!   child.
+//! - Not supported: inline buckets, which only save space, and page sizes other than 4096 bytes,
+//!   which every bbolt accepts.
 //!
 //! # Source
 //! bbolt `node.go`, `write`, `rebalance`; `db.go`, `init`; 1.3 to 1.5.
@@ -29,12 +31,12 @@ pub struct BboltWriter<W> {
     buckets: BTreeMap<Vec<u8>, u64>,
 }
 
-/// A bucket that is being written. It is part of the database once it is finished.
+/// A bucket that is being written. It becomes part of the database only when `finish` is called.
 #[derive(Debug)]
 pub struct BucketWriter<'a, W> {
     writer: &'a mut BboltWriter<W>,
     name: Vec<u8>,
-    /// Of each leaf element.
+    /// The flags of every leaf element.
     flags: u32,
     last_key: Vec<u8>,
     /// The unwritten page of each level, leaves first.
@@ -42,7 +44,7 @@ pub struct BucketWriter<'a, W> {
 }
 
 impl<W: Write + Seek> BboltWriter<W> {
-    /// A database without buckets, from the beginning of `out` on.
+    /// Starts an empty database. `out` must be positioned at its start.
     pub fn new(mut out: W) -> io::Result<Self> {
         // The meta pages are filled in at the end.
         out.write_all(&[0; 2 * PAGE_BYTES])?;
@@ -70,7 +72,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         let mut tree = self.bucket("");
         tree.flags = BUCKET;
         for (name, root) in buckets {
-            // The root page, and a sequence that etcd never uses.
+            // A bucket header: the root page, and a sequence number that etcd never uses.
             let value = [root.to_le_bytes(), [0; 8]].concat();
             tree.put(&name, &value)?;
         }
@@ -90,7 +92,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         Ok(self.out)
     }
 
-    /// Writes a page with its overflow pages, and returns its number.
+    /// Writes a page with its overflow pages, and returns its id.
     fn write(&mut self, node: &PageDraft, kind: u16, flags: u32) -> io::Result<u64> {
         let id = self.next_page;
         let bytes = node.bytes();
@@ -129,7 +131,7 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
         if value.len() > VALUE_BYTES_MAX {
             return Err(invalid("a value is too long"));
         }
-        // No key is empty, so the first is above this.
+        // `last_key` starts empty and keys are never empty, so the first key passes.
         if *key <= *self.last_key {
             return Err(invalid("keys are out of order"));
         }
@@ -191,11 +193,11 @@ fn kind(level: usize) -> u16 {
     if level == 0 { LEAF } else { BRANCH }
 }
 
-/// The elements of a page.
+/// A page that is being filled.
 #[derive(Debug, Default)]
 struct PageDraft {
     elements: Vec<DraftElement>,
-    /// Key and value of each, without gaps.
+    /// The keys and values of all elements, concatenated.
     data: Vec<u8>,
 }
 
@@ -203,7 +205,7 @@ struct PageDraft {
 struct DraftElement {
     key_bytes: usize,
     value_bytes: usize,
-    /// In a branch: the number of a page.
+    /// The child's page id in a branch; 0 in a leaf.
     child: u64,
 }
 
@@ -223,7 +225,7 @@ impl PageDraft {
         self.data.extend_from_slice(value);
     }
 
-    /// Takes the last element of a branch away.
+    /// Removes the last element of a branch, and returns it with its key.
     fn pop(&mut self) -> Option<(Vec<u8>, DraftElement)> {
         let element = self.elements.pop()?;
         let key = self.data.split_off(self.data.len() - element.key_bytes);
@@ -258,7 +260,7 @@ fn invalid(what: &'static str) -> io::Error {
 const PAGE_BYTES: usize = 4096;
 const FREELIST_PAGE: u64 = 2;
 const FREELIST: u16 = 0x10;
-/// bbolt takes no more.
+/// bbolt's maximum value size.
 const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
 #[cfg(test)]
@@ -316,8 +318,8 @@ mod tests {
 
     #[test]
     fn a_tree_of_any_width_is_read_back() {
-        // Where the last page of a level begins, a branch could be left with one child: each count
-        // around the places where one is full, for trees of two and of three levels.
+        // A branch could be left with one child when a level starts its last page. Try every count
+        // around those boundaries, for trees of two and three levels.
         let key = |number: u32| [&number.to_be_bytes()[..], &[7; 300]].concat();
         for count in (1..60).chain(140..200).chain([2_000]) {
             let pairs = (0..count).map(|number| (key(number), vec![1; 600]));
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_bucket_cannot_hold_is_refused() {
+    fn empty_oversized_and_unordered_keys_are_rejected() {
         let mut writer = BboltWriter::new(Cursor::new(Vec::new())).unwrap();
         let mut bucket = writer.bucket("key");
         bucket.put(b"b", b"").unwrap();
@@ -348,7 +350,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn what_is_written_is_read_back(
+        fn arbitrary_buckets_round_trip(
             small in prop::collection::btree_map(
                 prop::collection::vec(any::<u8>(), 1..40),
                 prop::collection::vec(any::<u8>(), 0..200),

@@ -1,4 +1,4 @@
-//! Takes the records of bucket `key` in any order, and keeps the newest of each key.
+//! Collects the records of bucket `key` in any order, and keeps the newest record of each key.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -15,14 +15,15 @@ use crate::snapshot::store::{Flaw, KeyRecord, RecordKey};
 pub(in crate::snapshot) struct Collector {
     rows: Rows,
     table: HashTable<Slot>,
-    /// A keyed hash, since the primary's clients choose the keys.
+    /// A randomly keyed hash prevents hash flooding, since the primary's clients choose the keys.
     hasher: RandomState,
     compact_revision: Revision,
     deletions: Vec<Touch>,
     creations: Vec<Touch>,
 }
 
-/// The row of a key. The hash is stored too, so that growing the table rereads no keys.
+/// A hash table entry that points to a key's row. It stores the hash, so that growing the table
+/// does not reread the keys.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     hash: u32,
@@ -30,13 +31,13 @@ struct Slot {
 }
 
 impl Slot {
-    /// The hash that the table works with: half of one, in both halves.
+    /// Expands the stored 32-bit hash to the table's 64 bits by repeating it.
     fn table_hash(&self) -> u64 {
         u64::from(self.hash) * 0x1_0000_0001
     }
 }
 
-/// A change of a key above the compact revision.
+/// A deletion or creation of a key above the compact revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Touch {
     revision: i64,
@@ -44,7 +45,7 @@ struct Touch {
     sub: u32,
 }
 
-/// Revisions with the keys that each deleted and put again, ascending.
+/// Each revision and key where the revision deleted the key and put it again, sorted.
 pub type Reputs = Vec<(Revision, Box<[u8]>)>;
 
 impl Collector {
@@ -132,7 +133,8 @@ impl Collector {
         Ok(known.row)
     }
 
-    /// The live keys, and the keys deleted and put again above the compact revision.
+    /// Returns the live keys, and the keys that were deleted and put again within one revision
+    /// above the compact revision.
     #[must_use]
     pub(in crate::snapshot) fn finish(mut self) -> (LiveKeys, Reputs) {
         drop(self.table);
@@ -145,7 +147,8 @@ impl Collector {
             if self.creations.get(at + 1).is_some_and(is_of) {
                 continue;
             }
-            // The last time that the revision put the key; is the last deletion before it?
+            // This is the key's last creation in the revision. Did a deletion precede it, and none
+            // follow?
             let after = self.deletions.partition_point(|touch| touch < creation);
             let before = after.checked_sub(1).and_then(|at| self.deletions.get(at));
             let is_reput = before.is_some_and(is_of);
@@ -160,7 +163,7 @@ impl Collector {
 
         let mut rows = self.rows;
         rows.drop_dead();
-        // No more than there were before.
+        // The count fits: `keep_newest` limits the number of rows to `u32`.
         let count = u32::try_from(rows.len()).unwrap_or(u32::MAX);
         let order = sorted(count, |place| rows.name(place));
         (LiveKeys { rows, order }, reputs)

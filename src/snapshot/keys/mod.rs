@@ -1,14 +1,16 @@
-//! The live keys of a database, without their values. Pure.
+//! A compact, sorted index of a database's live keys, with their metadata and the location of each
+//! value. The directory contains the collector that builds the index, its packed storage and its
+//! sort. Pure.
 //!
 //! # Algorithm and cost
 //! Bucket `key` is ordered by revision, and only the newest record of a key matters. Records are
-//! read in file order, and a hash table keeps the newest of each key. At the end deleted keys are
-//! dropped and the rest are sorted.
+//! read in file order, and a hash table keeps the newest record of each key. At the end, deleted
+//! keys are dropped and the rest are sorted.
 //!
-//! A key costs its own bytes once and 60 bytes more. While records come there is a hash table of up
-//! to 21 bytes for each key, tombstones included, and while keys are sorted there are 16. So 10 M
-//! keys of 46 bytes take 1.1 GB, and 1.2 GB at most. Each deletion above the compact revision takes
-//! 16 bytes more, and so does each key that was created there by a transaction.
+//! A key costs its own length plus 60 bytes. In addition, the hash table takes up to 21 bytes per
+//! key, tombstones included, while records are read, and the sort takes 16 bytes per key. So 10 M
+//! keys of 46 bytes take 1.1 GB, with a peak of 1.2 GB. Each deletion above the compact revision
+//! takes 16 more bytes, and so does each key that a transaction created there.
 
 mod collect;
 mod order;
@@ -20,11 +22,11 @@ pub(super) use collect::Collector;
 pub use collect::Reputs;
 use rows::Rows;
 
-/// Every live key, ascending.
+/// All live keys, in ascending order.
 #[derive(Clone, Debug, Default)]
 pub struct LiveKeys {
     rows: Rows,
-    /// Places of rows, by their keys.
+    /// Row numbers, sorted by key.
     order: Vec<u32>,
 }
 
@@ -33,9 +35,9 @@ pub struct LiveKey<'a> {
     pub key: &'a [u8],
     pub created: Revision,
     pub modified: Revision,
-    /// How often it was written since it was created, from 1.
+    /// The number of writes since the key was created, starting at 1.
     pub version: i64,
-    /// Its lease, 0 for none.
+    /// 0 if the key has no lease.
     pub lease: LeaseId,
     pub value: ValueAt,
 }
@@ -58,7 +60,7 @@ impl LiveKeys {
         self.order.is_empty()
     }
 
-    /// The key at a place in ascending order.
+    /// Returns the key at this index in ascending order.
     #[must_use]
     pub fn get(&self, place: usize) -> Option<LiveKey<'_>> {
         Some(self.rows.live(*self.order.get(place)?))

@@ -1,10 +1,10 @@
-//! Sorts many keys with long common prefixes.
+//! Sorts the live keys, with an algorithm for many keys that have long common prefixes.
 //!
-//! Comparing two keys misses the cache for both, and rereads their common prefix. So keys are
-//! sorted eight bytes at a time: these are fetched once for each key of a group that shares the
-//! bytes before them, and the group then splits.
+//! Comparing two keys causes a cache miss for each, and rereads their common prefix. Keys are
+//! therefore sorted eight bytes at a time. Within a group of keys with the same prefix, the next
+//! eight bytes of each key are fetched once and sorted, which splits the group into smaller ones.
 
-/// The places `0..count` by their names, which are all different.
+/// Returns the indexes `0..count`, sorted by `name`. The names must be distinct.
 pub(super) fn sorted<'a>(count: u32, name: impl Fn(u32) -> &'a [u8]) -> Vec<u32> {
     let mut order: Vec<u32> = (0..count).collect();
     let mut groups = vec![(0, order.len(), 0)];
@@ -40,7 +40,7 @@ pub(super) fn sorted<'a>(count: u32, name: impl Fn(u32) -> &'a [u8]) -> Vec<u32>
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SortWord {
     bytes: [u8; WORD_BYTES],
-    /// How many of them the key has; one more if it goes on after them.
+    /// How many of the eight bytes the key has; nine if the key continues after them.
     length: u32,
     place: u32,
 }
@@ -63,7 +63,7 @@ impl SortWord {
         }
     }
 
-    /// True if the keys may differ further on.
+    /// True if the words are equal, so that later bytes must decide the order.
     fn agrees_with(&self, other: &Self) -> bool {
         (self.bytes, self.length) == (other.bytes, other.length)
     }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn long_common_beginnings_are_passed_over() {
+    fn keys_with_long_common_prefixes_are_sorted() {
         let names = (0..1000_u32).map(|i| format!("/registry/{}{}", "x".repeat(2000), i * 7919));
         check(&names.map(String::into_bytes).collect::<Vec<_>>());
         let nested = (0..500).map(|length| vec![0; length]);

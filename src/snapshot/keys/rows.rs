@@ -1,20 +1,20 @@
-//! Keys and their metadata, packed.
+//! Stores the live keys and their metadata in two flat arrays, without an allocation per key.
 
 use super::{LiveKey, ValueAt};
 use crate::etcd::ids::{LeaseId, Revision};
 
-/// Keys in the order in which they were first met.
+/// One row per key, in the order in which the keys were first seen.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rows {
     rows: Vec<KeyRow>,
-    /// The keys themselves, one after the other.
+    /// The bytes of all keys, concatenated.
     names: Vec<u8>,
 }
 
 /// The newest record of a key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct KeyRow {
-    /// Where its name begins; it ends where that of the next row begins.
+    /// Offset of the key in `names`. The key ends where the next row's key starts.
     pub(super) name_at: usize,
     pub(super) value: u64,
     pub(super) created: i64,
@@ -24,7 +24,7 @@ pub(super) struct KeyRow {
     pub(super) version: i64,
     pub(super) lease: i64,
     pub(super) value_bytes: u32,
-    /// The record's place in its revision.
+    /// The record's sub revision.
     pub(super) sub: u32,
 }
 
@@ -43,7 +43,7 @@ impl Rows {
         self.rows.get_mut(usize::try_from(place).ok()?)
     }
 
-    /// The name of a row, which exists.
+    /// Returns the key of a row. The row must exist.
     pub(super) fn name(&self, place: u32) -> &[u8] {
         let place = usize::try_from(place).unwrap_or(usize::MAX);
         self.names.get(self.name_range(place)).unwrap_or_default()
@@ -70,12 +70,12 @@ impl Rows {
         }
     }
 
-    /// Drops the tombstones. The rest moves to other places.
+    /// Removes the tombstones, which renumbers the remaining rows.
     pub(super) fn drop_dead(&mut self) {
         let mut live = 0;
         let mut names_end = 0;
         for place in 0..self.rows.len() {
-            // The row after this one is still where it was.
+            // The next row has not moved yet, so its offset still marks the end of this key.
             let name = self.name_range(place);
             let Some(&row) = self.rows.get(place).filter(|row| row.version != 0) else {
                 continue;

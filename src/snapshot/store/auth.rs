@@ -1,4 +1,4 @@
-//! The records of buckets `authUsers` and `authRoles`.
+//! Decodes the records of buckets `authUsers` and `authRoles`.
 
 use bytes::Bytes;
 
@@ -7,7 +7,8 @@ use crate::etcd::secret::Secret;
 use crate::etcd::wire::WireFields;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
-/// The hash is specific to this member if an entry of 3.4 set the password.
+/// If a 3.4 entry set the password, each member hashed it separately, so the hash differs between
+/// members.
 pub(in crate::snapshot) fn user(key: &[u8], value: &[u8]) -> Result<(String, User), Flaw> {
     let mut name: &[u8] = b"";
     let mut hash: &[u8] = b"";
@@ -54,7 +55,7 @@ fn options(options: &[u8]) -> Result<Login, Flaw> {
     Ok(login)
 }
 
-/// Permissions stay in etcd's order.
+/// Keeps the permissions in etcd's order.
 pub(in crate::snapshot) fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), Flaw> {
     let mut name: &[u8] = b"";
     let mut permissions = Vec::new();
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn names_must_be_text_and_those_of_the_keys() {
+    fn names_must_be_utf8_and_match_the_record_key() {
         assert!(user(b"b", b"\x0a\x01a").is_err());
         assert!(user(b"\xff", b"\x0a\x01\xff").is_err());
         assert!(user(b"a", b"\x0a\x01a\x1a\x01\xff").is_err());

@@ -1,4 +1,5 @@
-//! The records of buckets `members`, `members_removed` and `cluster`, and the conf state in `meta`.
+//! Decodes the records of buckets `members`, `members_removed` and `cluster`, and the conf state in
+//! `meta`.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -7,8 +8,8 @@ use super::{Flaw, text};
 use crate::etcd::ids::MemberId;
 use crate::etcd::member::{Member, list};
 
-/// The record can be stale: 3.5.1 to 3.5.19 never store a change of a member, and `snapshot
-/// restore` leaves different records in different releases.
+/// The record can be stale: etcd 3.5.1 to 3.5.19 never store an update of a member, and the records
+/// that `snapshot restore` leaves differ between versions.
 pub(in crate::snapshot) fn member(key: &[u8], value: &[u8]) -> Result<Member, Flaw> {
     let member: Member = json(value)?;
     if member_id(key)? != member.id {
@@ -22,7 +23,7 @@ pub(in crate::snapshot) fn member_id(key: &[u8]) -> Result<MemberId, Flaw> {
     MemberId::parse_hex(&digits).ok_or(Flaw::Unknown("its key is no member id"))
 }
 
-/// raft's last configuration. After `snapshot restore` it still names the members of the source
+/// raft's last configuration. After `snapshot restore` it still lists the members of the source
 /// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -45,7 +46,7 @@ pub(in crate::snapshot) fn json<T: DeserializeOwned>(value: &[u8]) -> Result<T, 
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downgrade {
-    /// The release that it goes to; empty once it is done.
+    /// The target version; empty once the downgrade has finished.
     #[serde(default, rename = "target-version")]
     pub target: String,
     #[serde(default, rename = "enabled")]

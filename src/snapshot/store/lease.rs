@@ -1,4 +1,4 @@
-//! The records of buckets `lease` and `alarm`.
+//! Decodes the records of buckets `lease` and `alarm`.
 
 use super::{Flaw, number, open_enum, signed, u64_be};
 use crate::etcd::ids::{LeaseId, MemberId};
@@ -7,9 +7,9 @@ use crate::etcd::wire::WireFields;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRecord {
     pub id: LeaseId,
-    /// As granted, in seconds.
+    /// The granted TTL in seconds.
     pub ttl: i64,
-    /// Seconds left at its last checkpoint; 0 without one.
+    /// The remaining seconds at etcd's last lease checkpoint; 0 if there was none.
     pub remaining: i64,
 }
 
@@ -34,8 +34,8 @@ pub(in crate::snapshot) fn lease(key: &[u8], value: &[u8]) -> Result<LeaseRecord
     Ok(found)
 }
 
-/// Reads an alarm, which its key alone names: the member it was raised for, and 1 for no space, 2
-/// for corrupt.
+/// Decodes an alarm, which etcd stores entirely in the record's key: the member, and the type (1
+/// for NOSPACE, 2 for CORRUPT).
 pub(in crate::snapshot) fn alarm(key: &[u8], value: &[u8]) -> Result<(MemberId, i32), Flaw> {
     let (mut member, mut kind) = (MemberId(0), 0);
     let mut fields = WireFields::of(key);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_must_be_the_one_that_its_key_names() {
+    fn lease_id_must_match_the_record_key() {
         assert!(lease(&12_i64.to_be_bytes(), b"\x08\x0b\x10\x3c").is_err());
         assert!(lease(&0_i64.to_be_bytes(), b"\x10\x3c").is_err());
         assert!(lease(b"1234567", b"\x08\x0b\x10\x3c").is_err());

@@ -1,11 +1,12 @@
-//! Decodes the records of etcd's buckets. Pure.
+//! Decodes the records in etcd's buckets. The directory has one file each for auth, members, leases
+//! and alarms, and the keys and values of bucket `key`; this file has their shared helpers. Pure.
 //!
-//! Unknown protobuf fields are skipped, as etcd skips those of a later release. Any other deviation
-//! is refused, because a misread record would become a wrong key in the standby.
+//! Unknown protobuf fields are skipped, just as etcd skips the fields of a later version. Any other
+//! deviation is rejected, because a misread record would become a wrong key in the standby.
 //!
 //! # Source
-//! etcd `server/storage/schema/*.go`, `server/storage/mvcc/revision.go`, 3.6;
-//! `mvcc/kvstore.go`, `lease/lessor.go`, `auth/store.go`, `etcdserver/membership/store.go`, 3.4.
+//! etcd `server/storage/schema/*.go`, `server/storage/mvcc/revision.go`, 3.6; `mvcc/kvstore.go`,
+//! `lease/lessor.go`, `auth/store.go`, `etcdserver/membership/store.go`, 3.4.
 
 mod auth;
 mod cluster;
@@ -54,7 +55,7 @@ fn signed(field: u64, wire: wire::Wire<'_>) -> Result<i64, Flaw> {
     number(field, wire).map(u64::cast_signed)
 }
 
-/// The number of an enumeration, which may be one that is not defined.
+/// Decodes an enum field as a number, accepting undefined values.
 fn open_enum(field: u64, wire: wire::Wire<'_>) -> Result<i32, Flaw> {
     i32::try_from(signed(field, wire)?).map_err(|_| Flaw::Range("an enumeration"))
 }

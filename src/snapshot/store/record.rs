@@ -1,4 +1,5 @@
-//! The values of bucket `key`: versions of keys.
+//! Decodes and encodes the values of bucket `key`. Each is a `KeyValue` message with one version of
+//! a key.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -8,17 +9,18 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::pb::storagepb;
 use crate::etcd::wire::WireFields;
 
-/// A stored key with everything but its value. Of a tombstone only the key is stored.
+/// A `KeyValue` record, with the location of the value in place of the value. A tombstone stores
+/// only the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::snapshot) struct KeyRecord<'a> {
     pub(in crate::snapshot) key: &'a [u8],
     pub(in crate::snapshot) created: Revision,
     pub(in crate::snapshot) modified: Revision,
-    /// How often it was written since it was created, from 1.
+    /// The number of writes since the key was created, starting at 1.
     pub(in crate::snapshot) version: i64,
-    /// Its lease, 0 for none.
+    /// 0 if the key has no lease.
     pub(in crate::snapshot) lease: LeaseId,
-    /// Where in the record its value begins.
+    /// Offset of the value within the record.
     pub(in crate::snapshot) value_at: usize,
     pub(in crate::snapshot) value_bytes: usize,
 }
@@ -45,7 +47,7 @@ impl<'a> KeyRecord<'a> {
         Ok(found)
     }
 
-    /// Checks a put against the revision in its record's key.
+    /// Validates a put against `main`, the revision in the record's bucket key.
     pub(in crate::snapshot) fn check_put(&self, main: Revision) -> Result<(), Flaw> {
         if self.key.is_empty() {
             return Err(Flaw::Unknown("it is a put without a key"));
@@ -63,7 +65,7 @@ impl<'a> KeyRecord<'a> {
     }
 }
 
-/// A record without the lease that its key was put with.
+/// Copies a record without its lease field.
 pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Flaw> {
     let mut kept = Vec::with_capacity(record.len());
     let mut fields = WireFields::of(record);
@@ -78,7 +80,7 @@ pub(in crate::snapshot) fn without_lease(record: &[u8]) -> Result<Vec<u8>, Flaw>
     Ok(kept)
 }
 
-/// The record of a new key that this revision puts.
+/// Encodes the record of a key that is created at `revision`.
 pub(in crate::snapshot) fn put(key: Bytes, value: Bytes, revision: Revision) -> Vec<u8> {
     let record = storagepb::KeyValue {
         key,
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_written_and_loses_its_lease() {
+    fn record_is_encoded_and_its_lease_can_be_stripped() {
         let written = put("key/2".into(), "val-2".into(), Revision(3));
         assert_eq!(
             written,
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_names_only_the_key() {
+    fn tombstone_contains_only_the_key() {
         let record = KeyRecord::decode(b"\x0a\x07key/145").unwrap();
         let expected = KeyRecord {
             key: b"key/145",
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_etcd_writes_is_refused() {
+    fn invalid_records_are_rejected() {
         assert!(KeyRecord::decode(b"\x0a\x07key").is_err());
         assert!(KeyRecord::decode(b"\x08\x07").is_err());
         assert!(KeyRecord::decode(b"\x12\x00").is_err());

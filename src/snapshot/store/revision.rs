@@ -1,19 +1,20 @@
-//! The keys of bucket `key`: revisions.
+//! Decodes and encodes the keys of bucket `key`. Each is a main and a sub revision, with an
+//! optional tombstone mark.
 
 use super::Flaw;
 use crate::etcd::ids::Revision;
 
-/// Which change of the keyspace a record is.
+/// The position of a record in the MVCC history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::snapshot) struct RecordKey {
     pub(in crate::snapshot) main: Revision,
-    /// Its place among the changes of that revision, from 0.
+    /// The change's position within the main revision, from 0.
     pub(in crate::snapshot) sub: u32,
     pub(in crate::snapshot) is_tombstone: bool,
 }
 
 impl RecordKey {
-    /// Reads the 17 bytes of a put or the 18 of a tombstone.
+    /// Parses the 17-byte key of a put or the 18-byte key of a tombstone.
     ///
     /// # Source
     /// etcd `server/storage/mvcc/revision.go`, `BytesToBucketKey`.
@@ -26,7 +27,7 @@ impl RecordKey {
             [_, _, ..] => return Err(length(key)),
         };
         let (main, sub) = parse(revision).ok_or_else(|| length(key))??;
-        // Bounded by the number of keys, or of operations in a request.
+        // A sub revision is bounded by the number of keys, or of operations in a request.
         let sub = u32::try_from(sub).map_err(|_| Flaw::Range("its sub revision"))?;
         Ok(Self {
             main,
@@ -35,7 +36,7 @@ impl RecordKey {
         })
     }
 
-    /// The key of a put, and a value of bucket `meta`.
+    /// Encodes the key of a put. Bucket `meta` stores compact revisions in the same format.
     #[must_use]
     pub(in crate::snapshot) fn encode(main: Revision, sub: i64) -> Vec<u8> {
         [&main.0.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
@@ -55,7 +56,7 @@ fn length(revision: &[u8]) -> Flaw {
     }
 }
 
-/// Main and sub revision; None unless there are 17 bytes.
+/// Parses the main and sub revision. None unless `bytes` has 17 bytes.
 fn parse(bytes: &[u8]) -> Option<Result<(Revision, i64), Flaw>> {
     let (main, rest) = bytes.split_first_chunk()?;
     let (&separator, sub) = rest.split_first()?;
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused() {
+    fn malformed_revisions_are_rejected() {
         for (bytes, problem) in [
             (b"".to_vec(), "0 bytes"),
             (key(3, 0, b"")[..16].to_vec(), "16 bytes"),

@@ -1,8 +1,9 @@
-//! Verifies certificate chains by the rules of Go, so that we accept the certificates that etcd
-//! accepts. The verifier of rustls has the stricter rules of the web. Pure.
+//! Verifies certificate chains by Go's rules, so that etcd-syncer accepts the same certificates as
+//! etcd; rustls's verifier applies the stricter rules of the web PKI. This file builds the chain,
+//! and the others cover extensions, name constraints, policies and signatures. Pure.
 //!
-//! `x509-parser` parses; `ring` and RustCrypto check signatures. `tests/real/tls/table` compares
-//! the verdicts with those of real etcd.
+//! `x509-parser` parses certificates; `ring` and RustCrypto check signatures. A table-driven test
+//! compares the verdicts with those of a real etcd.
 //!
 //! # Source
 //! Go 1.26 `crypto/x509/verify.go` Verify, buildChains, isValid, checkChainForKeyUsage; `x509.go`
@@ -24,13 +25,13 @@ use super::fault::Fault;
 
 pub(super) use parsed::Parsed;
 
-/// Bounds the work that the other end can cause with a tangle of intermediate CAs.
+/// Bounds the work that the remote end can cause with many cross-signed intermediate CAs.
 const SIGNATURE_CHECKS_MAX: usize = 100;
 
-/// The conditions that a certificate is verified under.
+/// The inputs of a verification, other than the presented certificates.
 pub(super) struct ChainRules<'a> {
     pub(super) roots: &'a [Parsed<'a>],
-    /// The file of the roots and its option, for messages.
+    /// The CA file's option and path, for messages.
     pub(super) trusted: &'a str,
     pub(super) role: TlsRole,
     pub(super) now: SystemTime,
@@ -55,7 +56,7 @@ pub(super) fn verify<'a>(
     search.extend(&[], leaf)
 }
 
-/// A depth-first search for a chain. Chains begin with the leaf.
+/// A depth-first search for a chain. Chains start with the leaf.
 struct Search<'a> {
     rules: &'a ChainRules<'a>,
     intermediates: &'a [Parsed<'a>],
@@ -76,7 +77,7 @@ impl<'a> Search<'a> {
             let left = self.checks_left.checked_sub(1);
             self.checks_left = left.ok_or_else(|| Fault::unusable("its chain has too many CAs"))?;
             let outcome = match signature::verify_certificate(&child.x509, &issuer.x509) {
-                // Another CA of the same name.
+                // A different CA with the same subject.
                 Err(signature::SignatureError::Mismatch) => continue,
                 Err(error) => Err(Fault::unusable(error)),
                 Ok(()) => self.follow(&chain, issuer, is_root),
@@ -92,7 +93,8 @@ impl<'a> Search<'a> {
         }))
     }
 
-    /// Goes on with an issuer that has signed the last certificate of `chain`.
+    /// Validates `issuer`, which has signed the last certificate of `chain`, and continues the
+    /// search from it.
     fn follow(
         &mut self,
         chain: &[&'a Parsed<'a>],
@@ -109,7 +111,8 @@ impl<'a> Search<'a> {
         if !is_root {
             return self.extend(chain, issuer);
         }
-        // Only now, as these take quadratic time and the chain was not known to be authentic.
+        // These checks take quadratic time, so they run only once the chain is known to be
+        // authentic.
         check_names(&[chain, &[issuer]].concat())?;
         policies::check(chain)
     }
@@ -139,7 +142,8 @@ fn check_authority(issuer: &Parsed<'_>, is_root: bool, cas_below: usize) -> Resu
     let extensions = &issuer.extensions;
     let (is_ca, path_max) = match &extensions.basic_constraints {
         Some(basic) => (basic.ca, basic.path_len_constraint),
-        // Older versions cannot say that they are a CA: being in the file of CAs says it.
+        // X.509 v1 and v2 have no basic constraints, so such a certificate is a CA if it is a
+        // trusted root.
         None => (is_root && issuer.x509.version != X509Version::V3, None),
     };
     if !is_ca {

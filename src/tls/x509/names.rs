@@ -1,4 +1,5 @@
-//! Name constraints: the names that a CA may sign certificates for. Pure.
+//! Checks X.509 name constraints, which limit the names for which a CA may issue certificates.
+//! Pure.
 //!
 //! # Source
 //! Go 1.26 `crypto/x509/constraints.go`.
@@ -83,7 +84,8 @@ impl Name<'_> {
         }
     }
 
-    /// True for `*.example.com` and `a.example.com`.
+    /// True if this wildcard name can match the constraint, as `*.example.com` matches
+    /// `a.example.com`.
     fn may_expand_to(self, constraint: Name<'_>) -> bool {
         let (Self::Dns(name), Name::Dns(domain)) = (self, constraint) else {
             return false;
@@ -93,7 +95,8 @@ impl Name<'_> {
     }
 }
 
-/// User and host. Quoted and escaped users have several spellings, and are not compared.
+/// Splits an email address into its local part and host. None for a quoted or escaped local part,
+/// which has several spellings and is not compared.
 fn mailbox(address: &str) -> Option<(&str, &str)> {
     let (user, host) = address.split_once('@')?;
     let is_plain = !user.is_empty() && !user.contains(['"', '\\']) && !host.contains('@');
@@ -104,7 +107,8 @@ fn is_domain(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.split('.').any(str::is_empty)
 }
 
-/// A domain with a leading dot holds only its subdomains, and an empty one every name.
+/// A domain with a leading dot matches only its subdomains, and an empty domain matches every name.
+/// None if `name` is not a valid domain name.
 fn is_in_domain(name: &str, domain: &str) -> Option<bool> {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     let is_inside = name.strip_suffix(&domain).is_some_and(|head| {

@@ -1,7 +1,7 @@
-//! A certificate with the extensions that verification depends on. Pure.
+//! Parses a certificate and the extensions that chain verification depends on. Pure.
 //!
-//! The parser is lenient. Every extension that restricts a certificate is either read whole here,
-//! or the certificate counts as malformed.
+//! `x509-parser` is lenient. Here, a certificate is malformed unless every extension that restricts
+//! it can be parsed completely.
 //!
 //! # Source
 //! Go 1.26 `crypto/x509/parser.go` parseCertificate, processExtensions.
@@ -91,7 +91,8 @@ impl<'a> Parsed<'a> {
         self.x509.issuer.as_raw() == issuer.x509.subject.as_raw()
     }
 
-    /// True for two certificates of one subject and key, as cross-signing CAs have.
+    /// True if both certificates have the same subject, key and alternative names, as cross-signed
+    /// CAs do.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         self.x509.subject.as_raw() == other.x509.subject.as_raw()
             && self.x509.subject_pki.raw == other.x509.subject_pki.raw
@@ -100,7 +101,7 @@ impl<'a> Parsed<'a> {
 }
 
 impl<'a> Extensions<'a> {
-    /// Returns whether all of the extension is handled; none if it is malformed.
+    /// Returns whether the extension is fully handled; None if it is malformed.
     #[allow(clippy::wildcard_enum_match_arm, reason = "all others are unhandled")]
     fn read(&mut self, extension: &X509Extension<'a>) -> Option<bool> {
         match extension.parsed_extension() {
@@ -121,7 +122,7 @@ impl<'a> Extensions<'a> {
                     &constraints.permitted_subtrees,
                     &constraints.excluded_subtrees,
                 ];
-                // The parser leaves out a list that it cannot read.
+                // `x509-parser` silently omits a list that it cannot parse.
                 if lists.into_iter().flatten().count() != sequence_length(extension.value)? {
                     return None;
                 }
@@ -155,7 +156,7 @@ fn bases<'a>(subtrees: &[GeneralSubtree<'a>]) -> Option<Vec<Name<'a>>> {
     names(bases, Name::is_valid_constraint)
 }
 
-/// The names of the four kinds that Go handles; none if one is malformed.
+/// Returns the names of the four kinds that Go handles; None if any name is malformed.
 #[allow(clippy::wildcard_enum_match_arm, reason = "all others are unhandled")]
 fn names<'a: 'b, 'b>(
     all: impl IntoIterator<Item = &'b GeneralName<'a>>,

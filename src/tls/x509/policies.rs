@@ -1,6 +1,7 @@
-//! Certificate policies. They matter only where a CA requires an explicit policy. Pure.
+//! Validates the certificate policies of a chain. They matter only if a CA requires an explicit
+//! policy. Pure.
 //!
-//! etcd asks for no policy in particular, so of the policy tree only its deepest level is kept.
+//! etcd requests no particular policy, so only the deepest level of the policy tree is kept.
 //!
 //! # Source
 //! Go 1.26 `crypto/x509/verify.go` policiesValid; RFC 5280, 6.1.
@@ -18,7 +19,7 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
 
 type Policies<'a> = BTreeSet<&'a [u8]>;
 
-/// `chain` begins with the leaf and lacks the root, whose policies do not count.
+/// `chain` starts with the leaf and excludes the root, whose policies are ignored.
 pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
     let Some((leaf, cas)) = chain.split_first() else {
         return Ok(());
@@ -45,7 +46,7 @@ pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The policies that stay valid in a certificate that lists these.
+/// The expected policies that remain valid after a certificate with the `listed` policies.
 fn narrow<'a>(expected: &Policies<'a>, listed: &'a [Oid<'_>], allows_any: bool) -> Policies<'a> {
     let mut valid = Policies::new();
     for policy in listed.iter().map(Oid::as_bytes) {
@@ -60,7 +61,7 @@ fn narrow<'a>(expected: &Policies<'a>, listed: &'a [Oid<'_>], allows_any: bool) 
     valid
 }
 
-/// The policies that are expected of the next certificate.
+/// Applies a CA's policy mappings, and returns the policies expected of the next certificate.
 fn map<'a>(
     valid: &Policies<'a>,
     mappings: &'a [PolicyMapping<'_>],

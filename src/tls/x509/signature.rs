@@ -1,5 +1,5 @@
-//! Checks the signatures of certificates and handshakes: with `ring` where it has the algorithm,
-//! else with RustCrypto. Pure.
+//! Verifies the signatures of certificates and handshakes, with `ring` where it supports the
+//! algorithm and with RustCrypto otherwise. Pure.
 //!
 //! # Source
 //! Go 1.26 `crypto/x509/x509.go` checkSignature; RFC 8446, 4.2.3.
@@ -89,15 +89,15 @@ const CURVES: [(Oid<'static>, Key); 3] = [
     (oids::OID_NIST_EC_P521, Key::P521),
 ];
 
-/// 2048 to 8192 bits, and a leading zero.
+/// 2048 to 8192 bits, plus a leading zero byte.
 const RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1025;
 
-/// The schemes that [`verify_handshake`] knows.
+/// The schemes that [`verify_handshake`] supports.
 pub(in crate::tls) fn schemes() -> Vec<SignatureScheme> {
     SCHEMES.map(|(scheme, _)| scheme).to_vec()
 }
 
-/// Checks that the other end of a handshake has the key of `certificate`.
+/// Checks that the remote end of a handshake has the private key of `certificate`.
 pub(in crate::tls) fn verify_handshake(
     certificate: &[u8],
     version: ProtocolVersion,
@@ -109,7 +109,7 @@ pub(in crate::tls) fn verify_handshake(
         X509Certificate::from_der(certificate).map_err(|_| SignatureError::Key)?;
     let key = certificate.public_key();
     let algorithm = find(&SCHEMES, &scheme).ok_or(SignatureError::Algorithm)?;
-    // TLS 1.3 ties each curve to one hash, and has no PKCS #1.
+    // TLS 1.3 ties each curve to one hash, and does not allow PKCS #1 signatures.
     let suits_tls13 = matches!(
         (Key::of(key).ok_or(SignatureError::Key)?, algorithm),
         (Key::P256, Ecdsa(Sha256))

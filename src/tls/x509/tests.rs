@@ -1,4 +1,5 @@
-//! Input that no tool writes. Ordinary certificates are in `tests/real/tls/table`.
+//! Tests with corrupt or pathological certificates that no tool produces. The tests against real
+//! etcd cover ordinary certificates.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 

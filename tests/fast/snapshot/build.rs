@@ -1,28 +1,29 @@
-//! Writes bbolt files of any shape.
+//! Builds bbolt files with configurable page sizes and layouts, independently of etcd-syncer's
+//! writer.
 
 use fastrand::Rng;
 
 use super::judge::Pair;
 
-/// How a file is laid out.
+/// The layout of a file.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     pub(crate) page_bytes: usize,
-    /// At most so many elements go into one page, even if more would fit.
+    /// The maximum number of elements per page, even if more would fit.
     pub(crate) elements_max: usize,
-    /// Buckets whose page has up to so many bytes lie in the page of the root.
+    /// A bucket whose page is at most this large is stored inline in the root bucket.
     pub(crate) inline_bytes_max: usize,
-    /// Pages lie in a random order, with free ones full of old content between them.
+    /// Pages are in random order, with free pages of garbage between them.
     pub(crate) is_scattered: bool,
-    /// The newer meta page stands on page 0, as in a saved snapshot.
+    /// The newer meta page is page 0, as in a saved snapshot.
     pub(crate) newer_first: bool,
-    /// The file goes on behind the last page.
+    /// Extra bytes after the last page.
     pub(crate) extra_bytes: usize,
     pub(crate) seed: u64,
 }
 
 impl Shape {
-    /// As etcd on Linux lays out a file.
+    /// The layout that etcd uses on Linux.
     pub(crate) const ETCD: Self = Self {
         page_bytes: 4096,
         elements_max: usize::MAX,
@@ -36,14 +37,14 @@ impl Shape {
 
 pub(crate) type Bucket = (Vec<u8>, Vec<Pair>);
 
-/// A file, and where its pages are.
+/// A built file, and the locations of its pages.
 #[derive(Clone, Debug)]
 pub(crate) struct Built {
     pub(crate) file: Vec<u8>,
     pub(crate) page_bytes: usize,
     pub(crate) pages: Vec<Page>,
     pub(crate) high_water: u64,
-    /// Where in `pages` the root is.
+    /// The index of the root page in `pages`.
     pub(crate) root: usize,
 }
 
@@ -52,13 +53,13 @@ pub(crate) struct Page {
     pub(crate) id: usize,
     pub(crate) is_leaf: bool,
     pub(crate) count: usize,
-    /// How many pages it has, overflow included.
+    /// The number of pages, including overflow pages.
     pub(crate) pages: usize,
-    /// Its distance from the root of its bucket.
+    /// The distance from the root of the page's bucket.
     pub(crate) depth: usize,
 }
 
-/// A page whose number is not known yet.
+/// A page whose id is not assigned yet.
 struct Draft {
     elements: Vec<(Vec<u8>, Content)>,
     depth: usize,
@@ -66,9 +67,9 @@ struct Draft {
 
 enum Content {
     Value(Vec<u8>),
-    /// A bucket with its root in a draft.
+    /// A bucket, with the index of its root's draft.
     Bucket(usize),
-    /// A bucket whose page is here.
+    /// An inline bucket, with its encoded page.
     Inline(Vec<u8>),
     Child(usize),
 }
@@ -97,7 +98,7 @@ fn bytes_of(key: &[u8], content: &Content) -> usize {
         }
 }
 
-/// Writes a database. Buckets and elements must ascend by name and key.
+/// Builds a database. Buckets must be sorted by name, and elements by key.
 pub(crate) fn build(shape: &Shape, buckets: &[Bucket]) -> Built {
     let mut drafts = Vec::new();
     let mut roots = Vec::new();
@@ -119,7 +120,7 @@ pub(crate) fn build(shape: &Shape, buckets: &[Bucket]) -> Built {
     lay_out(shape, &drafts, root)
 }
 
-/// Makes the drafts of a tree and returns the place of its root.
+/// Adds the drafts of a tree, and returns the index of its root.
 fn tree(shape: &Shape, elements: Vec<(Vec<u8>, Content)>, drafts: &mut Vec<Draft>) -> usize {
     let first = drafts.len();
     let mut level = elements;
@@ -214,7 +215,7 @@ fn lay_out(shape: &Shape, drafts: &[Draft], root: usize) -> Built {
     built
 }
 
-/// What goes into a meta page.
+/// The variable fields of a meta page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Meta {
     pub(crate) root: u64,
@@ -244,18 +245,18 @@ impl Built {
         self.file[page * self.page_bytes..][..self.page_bytes].copy_from_slice(&bytes);
     }
 
-    /// Where in the file a page begins.
+    /// The file offset of a page.
     pub(crate) fn at(&self, page: &Page) -> usize {
         page.id * self.page_bytes
     }
 
-    /// Where in the file an element of a page begins.
+    /// The file offset of a page's element `i`.
     pub(crate) fn element_at(&self, page: &Page, i: usize) -> usize {
         self.at(page) + 16 + 16 * i
     }
 }
 
-/// The bytes of a page, filled up to whole pages of `page_bytes`.
+/// Encodes a page, padded to a multiple of `page_bytes`.
 fn encode(draft: &Draft, id: usize, page_bytes: usize, ids: &[usize]) -> Vec<u8> {
     let count = draft.elements.len();
     let pages = draft.bytes().div_ceil(page_bytes).max(1);

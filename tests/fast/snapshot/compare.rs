@@ -1,4 +1,4 @@
-//! Compares the program's reader of databases with the simple one.
+//! Compares etcd-syncer's database reader with the tests' reference reader.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use etcd_syncer::snapshot::{Contents, value};
 
 use super::judge::{Judge, Keyspace};
 
-/// Asserts that everything that is known of the keyspace is so.
+/// Asserts that the revisions, keys, metadata and values in `contents` match `expected`.
 pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace) {
     assert_eq!(contents.revision.0, expected.revision);
     assert_eq!(contents.compaction.revision().0, expected.compact_revision);
@@ -24,7 +24,7 @@ pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace
     assert_eq!(contents.keys.find(b"no such key"), None);
 }
 
-/// All elements, as the reader walks them in the order of their keys.
+/// Returns all elements in key order, as etcd-syncer's reader finds them.
 pub(crate) fn elements(file: &[u8]) -> Judge {
     let database = Database::open(file).unwrap();
     let (mut walker, buckets) = database.buckets().unwrap();

@@ -1,4 +1,5 @@
-//! Damaged and hostile files: each is refused with its reason, or read as what it says.
+//! Tests with corrupt and malicious database files. Each must be rejected with the right error, or
+//! be read exactly as the reference reader reads it.
 
 use std::io;
 
@@ -13,7 +14,7 @@ use super::judge::Judge;
 use super::seed;
 use super::shapes::Counted;
 
-/// Bucket `key` has branches at two levels, and some pages go on over others.
+/// A valid database in which bucket `key` has two levels of branches and some overflow pages.
 fn sound() -> Built {
     let mut history = History::random(&mut Rng::with_seed(7), 60, 30, 60);
     history.revision += 1;
@@ -27,7 +28,7 @@ fn sound() -> Built {
     build(&shape, &history.buckets())
 }
 
-/// Asserts that the changed file is refused with this reason.
+/// Asserts that a valid file, after `change`, is rejected with an error that contains `reason`.
 fn refused(reason: &str, change: impl FnOnce(&mut Built)) {
     let mut built = sound();
     assert!(read(built.file.as_slice()).is_ok());
@@ -60,7 +61,7 @@ impl Built {
         u32::from_le_bytes(self.file[at..at + 4].try_into().unwrap())
     }
 
-    /// Where an element's key begins.
+    /// The file offset of an element's key.
     fn key_at(&self, element: usize, pos: usize) -> usize {
         element + self.get(element + pos) as usize
     }
@@ -85,7 +86,7 @@ fn headers_are_checked() {
         refused("elements do not fit in", |b| {
             b.set(at(b) + 10, &[0xff, 0xff])
         });
-        // The pages that follow belong to others.
+        // The claimed overflow pages are already in use.
         refused("it is reached twice", |b| b.set(at(b) + 12, &[9]));
     }
     refused("a branch without children", |b| {
@@ -161,7 +162,7 @@ fn elements_are_checked() {
         });
     }
     refused("lies outside all buckets", |b| {
-        // The tree of buckets was laid out last.
+        // The root bucket's tree is laid out last.
         let leaf = b.pages.iter().rfind(|page| page.is_leaf).unwrap();
         b.set(b.element_at(leaf, 0), &[0]);
     });
@@ -221,7 +222,7 @@ fn chain(levels: usize) -> Vec<u8> {
 }
 
 #[test]
-fn trees_are_not_deeper_than_any_is() {
+fn trees_deeper_than_32_levels_are_rejected() {
     let opened = |levels| {
         let file = chain(levels);
         let database = Database::open(file.as_slice()).unwrap();
@@ -235,7 +236,7 @@ fn trees_are_not_deeper_than_any_is() {
     assert!(opened(5000).is_err());
 }
 
-/// A file with a long hole behind what there is.
+/// A sparse file: the given bytes, followed by zeros up to the given size.
 struct Sparse(Vec<u8>, u64);
 
 impl PageSource for Sparse {
@@ -273,7 +274,7 @@ fn a_page_that_claims_to_be_huge_is_not_loaded() {
     );
 }
 
-/// The file with other content of its buckets.
+/// Reads a database whose buckets were modified by `change`.
 fn with(change: impl FnOnce(&mut Vec<Bucket>)) -> Result<(), String> {
     let history = History::random(&mut Rng::with_seed(8), 40, 20, 30);
     let mut buckets = history.buckets();
@@ -361,7 +362,7 @@ fn records_are_checked() {
 }
 
 #[test]
-fn a_bucket_that_is_missing_is_not_an_empty_one() {
+fn missing_bucket_is_an_error_and_unknown_bucket_is_listed() {
     let names = History::default()
         .buckets()
         .into_iter()
@@ -383,7 +384,7 @@ fn a_bucket_that_is_missing_is_not_an_empty_one() {
     );
 }
 
-/// Damages a file in one of many ways.
+/// Corrupts a file in one of several random ways.
 fn mutate(built: &mut Built, rng: &mut Rng) {
     let page = built.pages[rng.usize(0..built.pages.len())].clone();
     let (page_at, length) = (built.at(&page), built.file.len());
@@ -401,14 +402,14 @@ fn mutate(built: &mut Built, rng: &mut Rng) {
             built.set(element + 4 * rng.usize(0..4), &number);
         }
         4 if page.count > 0 => {
-            // To another page of the file, or near it.
+            // Point the element to another page of the file, or to the page after it.
             let element = built.element_at(&page, rng.usize(0..page.count));
             let other = built.pages[rng.usize(0..built.pages.len())].id as u64 + rng.u64(0..2);
             built.set(element + 8, &other.to_le_bytes());
         }
         5 => built.file.truncate(rng.usize(0..length)),
         _ => {
-            // A page in the place of another one.
+            // Overwrite one page with another.
             let from = rng.usize(0..length / built.page_bytes) * built.page_bytes;
             let to = rng.usize(0..length / built.page_bytes) * built.page_bytes;
             built.file.copy_within(from..from + built.page_bytes, to);
@@ -416,7 +417,7 @@ fn mutate(built: &mut Built, rng: &mut Rng) {
     }
 }
 
-/// A file that bbolt wrote.
+/// Loads a fixture that bbolt wrote.
 fn fixture(name: &str, page_bytes: usize) -> Built {
     let file = super::fixtures::file(name);
     let number = |at: usize| u32::from_le_bytes(file[at..at + 4].try_into().unwrap()) as usize;
@@ -443,7 +444,7 @@ fn fixture(name: &str, page_bytes: usize) -> Built {
 }
 
 #[test]
-fn damaged_files_are_refused_or_read_as_what_they_say() {
+fn mutated_files_are_rejected_or_match_the_reference_reader() {
     let bases = [
         sound(),
         fixture("1k-freelist.db", 1024),

@@ -1,4 +1,4 @@
-//! `etcd-syncer dump snapshot` and `dump diff`.
+//! Tests of `etcd-syncer dump snapshot` and `dump diff`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::history::{History, bucket_key};
 const HASH: &str = "$2a$10$hash-of-alice";
 const VALUE: &str = "value-of-a";
 
-/// A database with one of everything.
+/// A database with every kind of record.
 fn buckets() -> Vec<Bucket> {
     let mut history = History {
         revision: 1,
@@ -148,7 +148,7 @@ fn a_database_is_shown_without_values_and_hashes() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn unreadable_files_are_reported_with_the_cause() {
     let folder = Folder::new();
     let missing = folder.0.path().join("missing");
     let (code, _, said) = dump("snapshot", &[&missing], &[]);
@@ -208,11 +208,11 @@ fn equal_databases_do_not_differ() {
     );
 }
 
-/// The same database a little later.
+/// The same database after some changes.
 fn changed() -> Vec<Bucket> {
     let mut changed = buckets();
     let key = |main, sub| bucket_key(main, sub, b"");
-    // Another value of the same length, another lease, a new key.
+    // A different value of the same length, a key that lost its lease, and a new key.
     set(
         &mut changed,
         "key",
@@ -252,7 +252,7 @@ fn changed() -> Vec<Bucket> {
 }
 
 #[test]
-fn differences_are_named_without_values_and_hashes() {
+fn diff_lists_differences_without_values_and_hashes() {
     let folder = Folder::new();
     let first = folder.write("first", &buckets());
     let second = folder.write("second", &changed());
@@ -296,7 +296,7 @@ fn differences_are_named_without_values_and_hashes() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
+fn closed_stdout_pipe_is_not_an_error() {
     let folder = Folder::new();
     let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
     let path = folder.write("db", &history.buckets());

@@ -1,4 +1,4 @@
-//! Files that bbolt itself wrote, against what bbolt reads from them.
+//! Tests with files that bbolt itself wrote, compared with what bbolt reads from them.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ pub(super) fn file(name: &str) -> Vec<u8> {
     std::fs::read(folder.join(name)).unwrap()
 }
 
-/// What bbolt says, in the words of the program that wrote the file.
+/// Summarizes the buckets in the output format of the Go program that wrote the fixtures.
 fn described(found: &Judge) -> String {
     let lines = found.buckets.iter().map(|(name, elements)| {
         let hash = elements.iter().fold(0, |hash, (key, value)| {
@@ -25,7 +25,7 @@ fn described(found: &Judge) -> String {
 }
 
 #[test]
-fn what_bbolt_wrote_is_read_as_bbolt_reads_it() {
+fn bbolt_fixtures_are_read_as_bbolt_reads_them() {
     for (name, page_bytes, keys) in [
         ("1k-freelist", 1024, 133),
         ("4k-freelist", 4096, 67),
@@ -53,7 +53,7 @@ fn the_second_meta_page_is_found_without_the_first() {
         let whole = read(database.as_slice()).unwrap();
         database[..80].fill(0);
         let found = read(database.as_slice()).unwrap();
-        // In a copy that bbolt makes both lead to the same.
+        // In a copy made by bbolt, both meta pages point to the same data.
         assert_eq!(found.database.txid + 1, whole.database.txid, "{name}");
         assert_eq!(found.keys.len(), whole.keys.len());
     }

@@ -1,4 +1,4 @@
-//! Random histories of a keyspace, as the records that a member stores of them.
+//! Generates random MVCC histories, as the records that an etcd member would store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use prost::Message;
 use super::build::Bucket;
 use super::judge::KeyValue;
 
-/// A keyspace and all that was stored of it.
+/// A keyspace with all of its stored records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     pub(crate) records: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -81,7 +81,7 @@ impl History {
         *sub += 1;
     }
 
-    /// Deletes what a compaction deletes, or a part of it.
+    /// Compacts at a random revision. Half of the time the compaction may be left unfinished.
     fn compact(&mut self, rng: &mut Rng) {
         let at = rng.i64(self.revision / 2..=self.revision);
         if Some(at) <= self.scheduled {
@@ -116,7 +116,7 @@ impl History {
         }
     }
 
-    /// All buckets of a database.
+    /// All buckets of a database with this history.
     pub(crate) fn buckets(&self) -> Vec<Bucket> {
         let mut meta =
             BTreeMap::from([(b"consistent_index".to_vec(), 77_u64.to_be_bytes().to_vec())]);

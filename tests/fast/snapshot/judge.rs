@@ -1,11 +1,12 @@
-//! A second reader of databases, as simple as can be: it holds the whole file, recurses, checks
-//! nothing, and keeps every value. What it finds in a sound file is what there is.
+//! A minimal reference reader for databases, the oracle for etcd-syncer's reader. It loads the
+//! whole file, recurses, keeps every value and validates nothing, so it is only correct for valid
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
-/// What etcd stores of a key.
+/// etcd's `KeyValue` record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
@@ -28,13 +29,13 @@ pub(crate) type Stored = (i64, i64, i64, i64, Vec<u8>);
 /// A key and a value of a bucket.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
-/// All elements of all buckets, in the order of the tree.
+/// All elements of all buckets, in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Judge {
     pub(crate) buckets: BTreeMap<Vec<u8>, Vec<Pair>>,
 }
 
-/// What a keyspace comes to.
+/// The state that results from all records of bucket `key`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keyspace {
     pub(crate) keys: BTreeMap<Vec<u8>, Stored>,
@@ -43,7 +44,7 @@ pub(crate) struct Keyspace {
     pub(crate) reputs: BTreeSet<(i64, Vec<u8>)>,
 }
 
-/// A revision and its place in it.
+/// Parses a record's key into its main revision, sub revision and tombstone flag.
 pub(crate) fn revision(key: &[u8]) -> (i64, i64, bool) {
     let number = |at: usize| i64::from_be_bytes(key[at..at + 8].try_into().unwrap());
     (number(0), number(9), key.len() == 18)
@@ -62,7 +63,7 @@ fn u64_at(bytes: &[u8], at: usize) -> usize {
 }
 
 impl Judge {
-    /// Reads a file whose meta pages are sound.
+    /// Reads a file whose meta pages are valid.
     pub(crate) fn read(file: &[u8]) -> Self {
         let page_bytes = u32_at(file, 24);
         let metas = [file, &file[page_bytes..]];
@@ -70,7 +71,7 @@ impl Judge {
         Self::read_from(file, page_bytes, u64_at(newer.unwrap(), 32))
     }
 
-    /// Reads a file with pages of this size, whose buckets are in the tree with this root.
+    /// Reads a file with the given page size and root page, ignoring its meta pages.
     pub(crate) fn read_from(file: &[u8], page_bytes: usize, root: usize) -> Self {
         let mut judge = Self::default();
         let mut roots = Vec::new();
@@ -104,7 +105,7 @@ impl Judge {
             revision: compact_revision.unwrap_or(-1).max(1),
             ..Keyspace::default()
         };
-        // The keys that the revision looked at has deleted so far.
+        // The keys that the current revision has deleted so far.
         let mut deleted = BTreeSet::new();
         for (key, value) in self.bucket("key") {
             let (main, _, is_tombstone) = revision(key);
@@ -137,7 +138,7 @@ impl Judge {
         space
     }
 
-    /// The hash that a member answers for its current revision.
+    /// The `HashKV` result that a member returns for its current revision.
     #[allow(dead_code, reason = "only the tests on real etcd use it")]
     pub(crate) fn hash_kv(&self) -> u32 {
         let compact_revision = self.keyspace().compact_revision;
@@ -145,7 +146,7 @@ impl Judge {
     }
 }
 
-/// The hash of the elements of bucket `key`, in their order.
+/// Computes etcd's `HashKV` over the elements of bucket `key`, in order.
 pub(crate) fn hash_kv(elements: &[Pair], compact_revision: i64) -> u32 {
     let mut newest = BTreeMap::new();
     for (key, value) in elements {
@@ -171,7 +172,7 @@ pub(crate) fn hash_kv(elements: &[Pair], compact_revision: i64) -> u32 {
     hash
 }
 
-/// Adds all elements below a page, which these bytes begin with.
+/// Collects all elements in the subtree of the page at the start of `page`.
 fn walk(file: &[u8], page_bytes: usize, page: &[u8], found: &mut Vec<Pair>) {
     for i in 0..u16_at(page, 10) {
         let element = &page[16 + 16 * i..];

@@ -1,5 +1,6 @@
-//! The reader of databases: on files that real members once wrote, on files made here in many shapes,
-//! and on damaged ones.
+//! Tests of the database reader, `seed` and `dump`: on fixtures that bbolt wrote, on generated
+//! files with many layouts, and on corrupt files. The directory also contains a file builder, a
+//! history generator and a reference reader.
 
 pub(crate) mod build;
 mod compare;

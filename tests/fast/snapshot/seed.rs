@@ -1,4 +1,5 @@
-//! What a standby begins with holds what its primary has, but for what is the primary's alone.
+//! Tests that a seed has the primary's keys, history, users and roles, but not its leases, members,
+//! alarms or reserved keys.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -22,7 +23,7 @@ fn own() -> Vec<(Bytes, Bytes)> {
     chunks.chain([checkpoint]).collect()
 }
 
-/// The records of a primary as its standby has them.
+/// The records that a seed of this primary should contain.
 fn records(primary: &Judge, contents: &Contents) -> Vec<Pair> {
     let revision = contents.revision.0;
     let mut next_sub = 0;
@@ -51,7 +52,8 @@ fn records(primary: &Judge, contents: &Contents) -> Vec<Pair> {
     records
 }
 
-/// Asserts that the standby of the primary with this file has what it should.
+/// Writes a seed from the primary's database in `file`, and asserts that its content is as
+/// expected.
 pub(super) fn check(file: &[u8], contents: &Contents) {
     let written = write_seed(file, contents, &own(), Cursor::new(Vec::new()));
     let written = written.unwrap().into_inner();
@@ -61,7 +63,7 @@ pub(super) fn check(file: &[u8], contents: &Contents) {
     let standby = Judge::read(&written);
     let found = &standby.buckets[&b"key"[..]];
     let expected = records(&primary, contents);
-    // Fields that are written twice, or in another order, stay as they are.
+    // Compare decoded records: the seed keeps duplicate and reordered protobuf fields as they are.
     let decoded = |pairs: &[Pair]| -> BTreeMap<Vec<u8>, KeyValue> {
         let pairs = pairs.iter();
         pairs
@@ -86,7 +88,7 @@ pub(super) fn check(file: &[u8], contents: &Contents) {
 }
 
 #[test]
-fn a_standby_begins_with_what_its_primary_has() {
+fn seed_contains_the_data_of_the_primary() {
     for seed in 0..40 {
         let mut rng = Rng::with_seed(seed);
         let mut history = History::random(&mut rng, 100, 30, 300);

@@ -1,4 +1,4 @@
-//! Files of all shapes, read as the simple reader reads them.
+//! Tests that files with any page size and layout are read as the reference reader reads them.
 
 use std::cell::Cell;
 use std::io;
@@ -13,7 +13,8 @@ use super::compare::{assert_equal, elements};
 use super::history::History;
 use super::judge::{Judge, Keyspace};
 
-/// Asserts that values come with their keys, in the order of the file, and their digests too.
+/// Asserts that values are read in file order and belong to the right keys, and that their digests
+/// match.
 pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspace, rng: &mut Rng) {
     let wanted: Vec<usize> = (0..contents.keys.len()).filter(|_| rng.bool()).collect();
     let at = |place: usize| contents.keys.get(place).unwrap().value;
@@ -40,7 +41,7 @@ pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspac
     assert_eq!(found, expected.collect::<Vec<_>>());
 }
 
-/// Counts what is read of a file.
+/// A page source that counts the bytes read, and records the largest read.
 pub(crate) struct Counted<'a> {
     pub(crate) file: &'a [u8],
     pub(crate) read_bytes: Cell<u64>,
@@ -104,13 +105,13 @@ fn check(shape: &Shape, history: &History, rng: &mut Rng) {
 }
 
 #[test]
-fn files_of_all_shapes_are_read() {
+fn files_with_any_layout_are_read() {
     let mut rng = Rng::with_seed(5);
     let mut reputs = 0;
     for round in 0..120 {
         let elements_max = [2, 3, 7, usize::MAX][rng.usize(0..4)];
         let shape = Shape {
-            // Pages that are nearly empty make long files.
+            // Keep nearly empty pages small, or the file gets too large.
             page_bytes: 1024 << rng.usize(0..if elements_max > 7 { 7 } else { 3 }),
             elements_max,
             inline_bytes_max: [0, 200, 1024][rng.usize(0..3)],
@@ -152,9 +153,9 @@ fn a_file_is_read_once() {
     }
 }
 
-/// Bytes of databases that etcd 3.5.1 wrote.
+/// The expected bytes come from databases that etcd 3.5.1 wrote.
 #[test]
-fn files_made_here_are_as_those_of_etcd() {
+fn generated_files_match_the_bytes_that_etcd_writes() {
     let auth = vec![
         (b"authEnabled".to_vec(), vec![1]),
         (b"authRevision".to_vec(), 11_u64.to_be_bytes().to_vec()),

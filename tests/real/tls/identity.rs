@@ -1,4 +1,5 @@
-//! Host names, the proof that an end has its key, and files with several PEM blocks.
+//! Tests of host name matching, proof of possession of the private key, and files with several PEM
+//! blocks.
 
 use std::fs;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ async fn host_names_match_as_in_go() {
 }
 
 #[tokio::test]
-async fn pem_blocks_that_touch_are_all_read() {
+async fn pem_blocks_without_a_separating_newline_are_all_read() {
     let world = World::new();
     let server = world.tls("server", &good("server"));
     let Pair { cert, key } = world.settings("client", &good("client")).pair.unwrap();

@@ -1,4 +1,5 @@
-//! Certificates as two ends of a connection see them.
+//! Tests of TLS handshakes: host names and keys, certificate reloading, error messages, and
+//! agreement with real etcd. This file has the shared helpers.
 
 mod identity;
 mod renewed;
@@ -18,7 +19,7 @@ use crate::harness::{Authority, Files, Wanted};
 const HOUR: Duration = Duration::from_secs(3600);
 const SOON: Duration = Duration::from_secs(10);
 
-/// A CA and a folder for what it signs.
+/// A CA, and a directory for the certificates that it issues.
 struct World {
     ca: Authority,
     folder: TempDir,
@@ -40,7 +41,7 @@ impl World {
         self.folder.path().join(name)
     }
 
-    /// What an end of a peer link is set up with.
+    /// Issues a certificate, and returns the settings for one end of a peer link that uses it.
     fn settings(&self, name: &str, wanted: &Wanted) -> TlsSettings {
         let files = self.ca.issue(wanted, self.folder(), name).unwrap();
         TlsSettings {
@@ -60,7 +61,7 @@ fn pair(Files { cert, key }: Files) -> Pair {
     Pair { cert, key }
 }
 
-/// Good for both ends of a connection over the loopback address.
+/// A certificate that is valid for both ends of a loopback connection.
 fn good(name: &str) -> Wanted {
     Wanted::new(name, &["127.0.0.1", "etcd.example"])
 }
@@ -69,8 +70,8 @@ fn stamp(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-/// Sends a question and an answer, and returns what each end has to say: the client, then the
-/// server.
+/// Exchanges one byte in each direction. Returns the byte or the error that each end received:
+/// first the client's, then the server's.
 async fn talk(client: Option<&Tls>, server: Option<&Tls>) -> [String; 2] {
     let scheme = if client.is_some() { "https" } else { "http" };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -87,7 +88,7 @@ async fn talk(client: Option<&Tls>, server: Option<&Tls>) -> [String; 2] {
             Err(error) => error.to_string(),
         }
     };
-    // The client may come again to see which language is spoken.
+    // The client may reconnect to probe which protocol the server speaks.
     let (first, said) = tokio::sync::oneshot::channel();
     let answered = async {
         let mut first = Some(first);

@@ -1,11 +1,11 @@
-//! Certificates that are replaced while they are in use.
+//! Tests of reloading certificates that are replaced while in use, and of expiry alarms.
 
 use etcd_syncer::tls::{Alarm, TlsSettings};
 
 use super::*;
 use crate::harness::eventually;
 
-/// What our server says of itself to somebody who trusts only certificates for this host.
+/// True if a client that expects a certificate for `host` can connect to the server.
 async fn is_for(server: &Tls, world: &World, host: &str) -> bool {
     let client = TlsSettings {
         server_name: Some(host.to_owned()),
@@ -26,7 +26,7 @@ async fn becomes(server: &Tls, world: &World, host: &str) {
 
 async fn alarm(server: &Tls) -> Option<String> {
     let alarmed = eventually("there is an alarm", SOON, async || {
-        // A look at the files is part of each handshake.
+        // A handshake triggers a check of the files.
         talk(Some(server), Some(server)).await;
         let alarm = server.view(SystemTime::now()).alarm;
         alarm.ok_or_else(|| anyhow::anyhow!("all is well"))
@@ -35,7 +35,7 @@ async fn alarm(server: &Tls) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_new_certificate_takes_the_place_of_the_old_one_when_it_is_valid() {
+async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
     let world = World::new();
     let server = world.tls("server", &Wanted::new("server", &["one.example"]));
     assert!(is_for(&server, &world, "one.example").await);
@@ -85,9 +85,10 @@ async fn a_certificate_without_its_key_is_not_used() {
     assert_eq!(server.view(SystemTime::now()).alarm, None);
 }
 
-/// As Kubernetes does it: the files are links into a folder that is itself a link.
+/// Mimics a Kubernetes secret volume: the files are symlinks into a directory that is itself a
+/// symlink.
 #[tokio::test]
-async fn a_link_that_points_elsewhere_is_followed() {
+async fn certificate_is_reloaded_when_a_symlink_changes() {
     let world = World::new();
     let issue = |folder: &str, host: &str| {
         let path = world.path(folder);
@@ -117,7 +118,7 @@ async fn a_link_that_points_elsewhere_is_followed() {
 }
 
 #[test]
-fn an_alarm_comes_before_the_end_and_stays_after_it() {
+fn expiry_alarm_is_raised_before_and_after_expiry() {
     let world = World::new();
     let now = SystemTime::now();
     let wanted = Wanted {

@@ -1,4 +1,5 @@
-//! Every wrong certificate, and what each end says about it: those who must act read nothing else.
+//! Tests of the exact error message that each end reports for each kind of bad certificate, since
+//! operators have nothing else to go by.
 
 use etcd_syncer::exit::with_causes;
 use etcd_syncer::peer::members;
@@ -8,7 +9,7 @@ use tokio::net::TcpListener;
 use super::*;
 
 #[tokio::test]
-async fn two_ends_with_good_certificates_talk() {
+async fn ends_with_valid_certificates_exchange_data() {
     let world = World::new();
     let (client, server) = (world.tls("a", &good("a")), world.tls("b", &good("b")));
     assert_eq!(talk(Some(&client), Some(&server)).await, ["!", "?"]);
@@ -16,7 +17,7 @@ async fn two_ends_with_good_certificates_talk() {
 }
 
 #[tokio::test]
-async fn each_end_says_what_is_wrong_with_the_other() {
+async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let world = World::new();
     let ours = world.tls("ours", &good("ours"));
     let now = SystemTime::now();
@@ -78,7 +79,7 @@ async fn each_end_says_what_is_wrong_with_the_other() {
 }
 
 #[tokio::test]
-async fn a_signer_that_is_not_trusted_is_named() {
+async fn untrusted_issuer_is_reported_by_name() {
     let world = World::new();
     let ours = world.tls("ours", &good("ours"));
     let other = Authority::new("another CA").unwrap();
@@ -164,7 +165,7 @@ async fn revoked_and_unwanted_certificates_are_refused() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_missing_is_asked_for() {
+async fn missing_client_certificate_is_reported_by_both_ends() {
     let world = World::new();
     let server = world.tls("server", &good("server"));
     let client = TlsSettings {
@@ -208,9 +209,10 @@ async fn plain_http_and_tls_are_told_apart() {
     );
 }
 
-/// As members do with a client whose certificate does not name the address that it comes from.
+/// Members close the connection in this way if a peer's certificate does not list the peer's
+/// address.
 #[tokio::test]
-async fn a_server_that_hangs_up_may_have_looked_at_the_address() {
+async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     let world = World::new();
     let server = world.tls("server", &good("server"));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -240,7 +242,7 @@ async fn a_server_that_hangs_up_may_have_looked_at_the_address() {
         "{address} hung up when it had seen our certificate {}: look for its serial number, ",
         file.display()
     );
-    // To name no host is to name any.
+    // A certificate that lists no hosts matches any address.
     for hosts in [&["127.0.0.1"][..], &["localhost"], &[]] {
         let said = ask(hosts).await;
         assert!(said.starts_with(&begin), "{hosts:?}: {said}");
@@ -248,9 +250,9 @@ async fn a_server_that_hangs_up_may_have_looked_at_the_address() {
     hanging_up.abort();
 }
 
-/// Before our request was sent, too.
+/// The server may close the connection even before the request is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_hangs_up_at_once_is_not_a_request_that_we_gave_up() {
+async fn immediate_close_is_not_reported_as_a_cancelled_request() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let hanging_up = tokio::spawn(async move {
@@ -267,7 +269,7 @@ async fn a_server_that_hangs_up_at_once_is_not_a_request_that_we_gave_up() {
 }
 
 #[tokio::test]
-async fn our_own_certificate_is_checked_before_anybody_sees_it() {
+async fn own_certificate_is_checked_without_a_connection() {
     let world = World::new();
     let of = |hosts: &[&str]| world.tls("ours", &Wanted::new("ours", hosts));
     let whose = format!("our certificate {}", world.path("ours.crt").display());
@@ -287,7 +289,7 @@ async fn our_own_certificate_is_checked_before_anybody_sees_it() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn unusable_files_are_reported_with_option_and_path() {
     let world = World::new();
     let settings = world.settings("a", &good("a"));
     let other = world.settings("b", &good("b"));

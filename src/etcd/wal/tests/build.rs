@@ -1,4 +1,4 @@
-//! Writes logs as etcd writes them.
+//! Builds WAL files in memory, record by record, as etcd writes them.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -7,7 +7,7 @@ use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::{raftpb, storagepb};
 use crate::etcd::wal::{MemorySegments, Metadata, SegmentName, Wal, WalError, WalWriter};
 
-/// A log in the making.
+/// A log under construction.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     pub(super) files: Vec<(SegmentName, Vec<u8>)>,
@@ -28,7 +28,7 @@ impl Default for Log {
 }
 
 impl Log {
-    /// A log as a new member begins it.
+    /// The initial log of a new member.
     pub(super) fn new() -> Self {
         let mut log = Self::default();
         log.cut(0);
@@ -36,7 +36,7 @@ impl Log {
         log
     }
 
-    /// Begins a file, with the records at its head.
+    /// Starts a new file with its CRC and metadata records.
     pub(super) fn cut(&mut self, index: u64) -> &mut Self {
         let sequence = self.files.last().map_or(0, |(name, _)| name.sequence + 1);
         let mut head = Vec::new();
@@ -89,7 +89,7 @@ impl Log {
         self.record(5, snapshot.encode_to_vec())
     }
 
-    /// Zeros after the last record, as in a file that etcd has prepared.
+    /// Appends zeros, as in a file that etcd has preallocated.
     pub(super) fn prepared(&mut self) -> &mut Self {
         self.last().extend([0; 4096]);
         self
@@ -102,7 +102,7 @@ impl Log {
     }
 }
 
-/// Everything that a log holds: index and payload.
+/// The index and payload of every entry in the log.
 pub(super) fn all(wal: &Wal<MemorySegments>) -> Vec<(u64, String)> {
     let entries = wal.all_entries().map(Result::unwrap);
     let shown = entries.map(|entry| {

@@ -1,11 +1,11 @@
-//! How a log ends: torn writes, and damage that only looks like one.
+//! Tests of how a log ends: torn writes, and corruption that resembles them.
 
 use super::build::{Log, all};
 use crate::etcd::wal::{RecordProblem, WalEnd, WalError};
 
 const VALUE: [u8; 3000] = [7; 3000];
 
-/// Ten entries, the last ones of several sectors; and where each of them begins.
+/// A log of ten entries, of which the last ones span several sectors, and the offset of each entry.
 fn log() -> (Log, Vec<usize>) {
     let mut log = Log::new();
     let mut begins = Vec::new();
@@ -37,7 +37,7 @@ fn zero_sector_of(log: &mut Log, begin: usize) {
 }
 
 #[test]
-fn a_file_that_ends_anywhere_in_its_last_record() {
+fn truncation_within_the_last_record_is_a_torn_write() {
     let (log, begins) = log();
     for length in begins[9]..begins[10] {
         let mut cut = log.clone();
@@ -67,20 +67,20 @@ fn a_missing_sector_of_the_last_record_is_a_torn_write() {
 }
 
 #[test]
-fn a_missing_sector_with_records_behind_it_is_no_clean_end() {
+fn zeroed_sector_followed_by_records_is_a_suspect_end() {
     let (mut log, begins) = log();
     zero_sector_of(&mut log, begins[6]);
     let (count, end) = held(&log);
     assert_eq!(count, 6);
     assert!(is_suspect(&end, begins[6], true), "{end:?}");
-    // The one after it is torn too: an interrupted write of several records, or damage.
+    // Tear the next record too: either an interrupted write of several records, or corruption.
     zero_sector_of(&mut log, begins[7]);
     let (_, end) = held(&log);
     assert!(is_suspect(&end, begins[6], false), "{end:?}");
 }
 
 #[test]
-fn changed_bytes_are_damage() {
+fn flipped_bit_is_reported_as_corruption() {
     let (mut log, begins) = log();
     log.last()[begins[9] + 900] ^= 1;
     let Err(WalError::Damaged {
@@ -94,14 +94,14 @@ fn changed_bytes_are_damage() {
 }
 
 #[test]
-fn a_length_of_zero_with_records_behind_it_is_no_clean_end() {
+fn zero_length_followed_by_records_is_a_suspect_end() {
     let (log, begins) = log();
     for (entry, begin) in begins.into_iter().enumerate().take(10) {
         let mut cut = log.clone();
         cut.last()[begin..begin + 8].fill(0);
         let (count, end) = held(&cut);
         assert_eq!(count, entry);
-        // The last one has no record after it, only its own bytes.
+        // The last entry is followed by no record, only by its own bytes.
         assert!(is_suspect(&end, begin, entry < 9), "{entry}: {end:?}");
     }
 }
@@ -123,7 +123,7 @@ fn a_length_beyond_the_file_is_torn_unless_records_follow() {
 }
 
 #[test]
-fn records_are_found_at_the_very_end_and_across_what_is_read_at_once() {
+fn trailing_records_are_found_at_eof_and_across_read_chunks() {
     for zeros in [65_504, 65_512, 65_520, 65_528, 65_536, 65_544, 131_064] {
         let mut log = Log::new();
         log.entries(1..=3, 1);
@@ -151,7 +151,7 @@ fn only_the_last_file_may_be_torn() {
             panic!("not refused");
         };
         if length == begins[9] {
-            // Nothing in that file shows it, only the next one.
+            // Only the next file's checksum reveals a truncation at a record boundary.
             assert!(matches!(problem, RecordProblem::Link { .. }), "{problem}");
             assert!(file.starts_with("0000000000000001-"));
         } else {
@@ -161,7 +161,7 @@ fn only_the_last_file_may_be_torn() {
 }
 
 #[test]
-fn lengths_that_no_etcd_writes_are_damage() {
+fn invalid_length_field_is_reported_as_corruption() {
     let (log, begins) = log();
     for (byte, value) in [(0, 0xff), (7, 0x0f), (7, 0xc4)] {
         let mut wrong = log.clone();

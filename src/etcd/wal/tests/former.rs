@@ -1,4 +1,4 @@
-//! The captured log of an older release, whole and in every state that a file can be in.
+//! Tests of reading an older release's capture file: intact, truncated and corrupted.
 
 use std::path::Path;
 
@@ -23,14 +23,14 @@ impl File {
     }
 }
 
-/// The entries, which must be those that count.
+/// The indexes of all entries in the log.
 fn indexes(wal: &Wal<Directory>) -> Vec<u64> {
     let entries = wal.all_entries().map(|entry| entry.unwrap().index);
     entries.collect()
 }
 
 #[test]
-fn it_is_read_like_a_wal() {
+fn legacy_capture_is_read_like_a_wal() {
     let file = File::new();
     let wal = file.read(LOG).unwrap();
     let (first, last) = (wal.first(), wal.last().unwrap().0);
@@ -43,7 +43,7 @@ fn it_is_read_like_a_wal() {
 }
 
 #[test]
-fn a_file_that_is_cut_short_ends_earlier() {
+fn truncated_capture_yields_a_prefix_of_the_entries() {
     let file = File::new();
     let whole = indexes(&file.read(LOG).unwrap());
     let mut longest = 0;
@@ -59,9 +59,9 @@ fn a_file_that_is_cut_short_ends_earlier() {
     assert_eq!(longest, whole.len() - 1);
 }
 
-/// A loss of power leaves zeros where a sector was not written.
+/// A power loss leaves zeros where a sector was not written.
 #[test]
-fn a_sector_that_is_missing_at_the_end_is_no_damage() {
+fn zeroed_last_sector_is_a_torn_write() {
     let file = File::new();
     let whole = indexes(&file.read(LOG).unwrap());
     let last = (LOG.len() - 1) / 512 * 512;
@@ -76,13 +76,13 @@ fn a_sector_that_is_missing_at_the_end_is_no_damage() {
 }
 
 #[test]
-fn no_byte_may_change() {
+fn any_changed_byte_outside_the_padding_is_detected() {
     let file = File::new();
     let whole = indexes(&file.read(LOG).unwrap());
     for at in 0..LOG.len() {
         let mut changed = LOG.to_vec();
         changed[at] ^= 0x41;
-        // Padding counts for nothing.
+        // Only a change in the padding goes undetected.
         if let Ok(wal) = file.read(&changed) {
             assert_eq!((changed[at], indexes(&wal)), (0x41, whole.clone()), "{at}");
         }
@@ -90,7 +90,7 @@ fn no_byte_may_change() {
 }
 
 #[test]
-fn another_file_is_no_log() {
+fn unrelated_file_is_rejected() {
     for other in [&b""[..], b"etcdsyn", b"something else"] {
         let error = File::new().read(other).unwrap_err();
         assert!(matches!(error, WalError::NoFiles { .. }), "{error}");

@@ -1,4 +1,4 @@
-//! Which entries make up a log.
+//! Tests of which entries make up a log after overwrites, snapshots and purged files.
 
 use super::build::{Log, all};
 use crate::etcd::ids::{RaftIndex, Term};
@@ -16,7 +16,7 @@ fn problem(log: &Log) -> RecordProblem {
 }
 
 #[test]
-fn a_log_over_several_files() {
+fn log_spanning_several_files_is_read() {
     let mut log = Log::new();
     log.entries(1..=5, 1);
     log.state(1, 4);
@@ -47,7 +47,7 @@ fn a_log_over_several_files() {
 }
 
 #[test]
-fn a_later_record_replaces_the_entry_and_all_behind_it() {
+fn later_record_replaces_the_entry_and_all_following() {
     let mut log = Log::new();
     log.entries(1..=6, 1);
     log.entries(4..=5, 2);
@@ -56,7 +56,7 @@ fn a_later_record_replaces_the_entry_and_all_behind_it() {
     assert_eq!(wal.overwritten(), 3);
     let found: Vec<String> = all(&wal).into_iter().map(|(_, data)| data).collect();
     assert_eq!(found, ["1.1", "1.2", "1.3", "2.4", "2.5"]);
-    // Over a file's end, twice, and from the first entry on.
+    // Overwrite across a file boundary, twice, and then from the first entry.
     log.cut(6).entries(5..=7, 3);
     log.entries(5..=5, 4);
     assert_eq!(indexes(&log), [1, 2, 3, 4, 5]);
@@ -67,12 +67,12 @@ fn a_later_record_replaces_the_entry_and_all_behind_it() {
     assert_eq!(wal.last(), Some((RaftIndex(2), Term(5))));
 }
 
-/// Every way to write five times, each time from any index that may come next: the surviving
-/// entries match a list that is truncated and appended to.
+/// Enumerates all sequences of five writes, each starting at any valid index. The surviving entries
+/// must match a list that is truncated and appended to.
 #[test]
-fn overwriting_is_what_a_list_does() {
+fn overwrites_match_a_truncate_and_append_model() {
     let mut overwritten = 0;
-    // No more than 1, 3, 4, 6 and 7 choices one after the other.
+    // The five writes have at most 1, 3, 4, 6 and 7 possible start indexes.
     for number in 0..504 {
         let mut log = Log::new();
         let mut list: Vec<(u64, String)> = Vec::new();
@@ -141,7 +141,7 @@ fn a_snapshot_at_the_end_counts_once_it_is_committed() {
 }
 
 #[test]
-fn a_log_whose_old_files_are_gone() {
+fn log_is_read_after_old_files_are_purged() {
     let mut log = Log::new();
     log.entries(1..=5, 1);
     log.cut(6).state(1, 5).snapshot(5, 1).entries(6..=9, 2);
@@ -150,7 +150,7 @@ fn a_log_whose_old_files_are_gone() {
     let wal = log.open().unwrap();
     assert_eq!(wal.first(), RaftIndex(6));
     assert_eq!(indexes(&log), [6, 7, 8, 9]);
-    // The first entries of the file may replace some of a file that is gone.
+    // A file's first entries may overwrite entries of a purged file.
     log.cut(10).entries(8..=9, 3);
     assert_eq!(indexes(&log), [6, 7, 8, 9]);
     log.files.remove(0);
@@ -159,7 +159,7 @@ fn a_log_whose_old_files_are_gone() {
 }
 
 #[test]
-fn falling_terms_are_refused() {
+fn decreasing_terms_are_rejected() {
     let falls = |log: &Log, at, term| {
         let problem = problem(log);
         let expected = RecordProblem::TermFalls {
@@ -188,7 +188,7 @@ fn falling_terms_are_refused() {
 }
 
 #[test]
-fn terms_are_known_where_entries_are() {
+fn terms_are_known_only_for_entries_and_snapshots() {
     let mut log = Log::new();
     log.entries(1..=3, 1);
     log.entries(3..=4, 2);
@@ -217,7 +217,7 @@ fn terms_are_known_where_entries_are() {
 }
 
 #[test]
-fn what_does_not_belong_together_is_refused() {
+fn inconsistent_or_missing_records_are_rejected() {
     let mut log = Log::new();
     log.entries(1..=2, 1);
     let mut other = log.clone();

@@ -1,4 +1,5 @@
-//! Logs that are put together record by record.
+//! Tests of the WAL reader: on logs built record by record, on bytes that real members wrote, and
+//! on a legacy capture file.
 
 mod build;
 mod ends;

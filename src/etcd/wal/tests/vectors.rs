@@ -1,4 +1,4 @@
-//! Bytes that real members wrote.
+//! Test vectors: bytes that real etcd members wrote.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,14 +16,14 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_checksum_is_castagnolis() {
+fn checksum_is_crc32c() {
     assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
     let begun = crc32c::crc32c(b"1234");
     assert_eq!(crc32c::crc32c_append(begun, b"56789"), 0xe306_9283);
 }
 
 #[test]
-fn the_head_of_a_file_of_3_5_1() {
+fn file_header_written_by_etcd_3_5_1_is_read() {
     let head = hex("0400000000000084 08041000 00000000 \
          1f00000000000081 080110a3e080a107 1a1508fdededbeb1 b2ea8bae0110a9a8 fba3fa96bdb447 00 \
          0e00000000000082 0805109cc5bbe406 1a0408001000 0000");
@@ -45,7 +45,7 @@ fn the_head_of_a_file_of_3_5_1() {
 }
 
 #[test]
-fn both_ways_to_write_a_message() {
+fn messages_decode_with_and_without_explicit_zero_fields() {
     let entry = |text| raftpb::Entry::decode(&*hex(text)).unwrap();
     assert_eq!(entry("10021802"), entry("080010021802"));
     let written = entry("1002180722026869");

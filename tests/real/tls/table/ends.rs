@@ -1,4 +1,4 @@
-//! Handshakes of ours with a real etcd and a real etcdctl.
+//! Runs handshakes between etcd-syncer's TLS code and a real etcd or etcdctl.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::harness::{Process, Version, eventually, free_port};
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// Accepted, or the error that we saw.
+/// Success, or the error that etcd-syncer's end reported.
 type Verdict = Result<(), String>;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Ends {
     etcdctl: PathBuf,
     target: Target,
     roots: PathBuf,
-    /// Presented by the end that judges.
+    /// A valid certificate, presented by the end that verifies the certificate under test.
     ordinary: Pair,
     folder: TempDir,
 }
@@ -131,7 +131,7 @@ impl Ends {
     }
 }
 
-/// etcd reads these files anew for each handshake.
+/// Replaces etcd's server certificate. etcd rereads these files for each handshake.
 fn serve(folder: &TempDir, pair: &Pair) -> Result<()> {
     fs::copy(&pair.cert, folder.path().join("served.crt"))?;
     fs::copy(&pair.key, folder.path().join("served.key"))?;

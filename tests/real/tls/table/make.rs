@@ -1,4 +1,4 @@
-//! Describes a chain of certificates, and has openssl make it.
+//! Describes certificate chains, and generates them with openssl.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,12 +10,12 @@ use tempfile::TempDir;
 
 pub(super) const P256: &str = "ecparam -genkey -name prime256v1";
 
-/// One certificate.
+/// One certificate of a chain.
 #[derive(Clone)]
 pub(super) struct Link {
-    /// The openssl command that prints its key.
+    /// The openssl command that prints the certificate's private key.
     key: &'static str,
-    /// Lines of an extension file. Without any, the certificate has version 1.
+    /// Lines of an extension file. Without any, the certificate is X.509 v1.
     extensions: Vec<&'static str>,
     /// Options of `openssl x509`.
     options: &'static str,
@@ -44,12 +44,12 @@ impl Link {
     }
 }
 
-/// The certificate of a row that both ends have in their file of CAs.
+/// Which certificate of a row both ends have in their CA file.
 #[derive(Clone, Copy)]
 pub(super) enum Trusted {
-    /// The one at this place in the chain.
+    /// The certificate at this index in the chain.
     Place(usize),
-    /// One with the name of the root and another key.
+    /// A certificate with the root's subject and a different key.
     Namesake,
     Nothing,
 }
@@ -60,7 +60,7 @@ pub(super) struct Row {
     /// From the root to the leaf.
     chain: Vec<Link>,
     trusted: Trusted,
-    /// Words of our refusal, if a client with this certificate must be refused.
+    /// A substring of etcd-syncer's error, if a client with this certificate must be rejected.
     pub(super) client_fault: Option<&'static str>,
     pub(super) server_fault: Option<&'static str>,
 }
@@ -96,7 +96,7 @@ impl Row {
     }
 }
 
-/// Makes rows in one folder, and collects their trusted certificates.
+/// Generates the rows' certificates in one directory, and collects the trusted ones.
 pub(super) struct Maker {
     folder: TempDir,
     rows: usize,
@@ -145,7 +145,8 @@ impl Maker {
         Ok(self.path("roots"))
     }
 
-    /// The name of a key file. To save time, rows share one key for each kind and place.
+    /// Returns the name of a key file. To save time, rows share one key per key type and chain
+    /// index.
     fn key(&self, link: &Link, place: usize) -> Result<String> {
         let name = format!("{}-{place}", link.key.replace([' ', ':'], ""));
         if !self.path(&name).exists() {
@@ -154,7 +155,7 @@ impl Maker {
         Ok(name)
     }
 
-    /// `signer`: the files of its certificate and key; none to sign with `key` itself.
+    /// `signer` is the issuer's certificate file and key file; None for a self-signed certificate.
     fn issue(
         &self,
         link: &Link,

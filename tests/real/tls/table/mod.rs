@@ -1,7 +1,8 @@
-//! Certificates as openssl makes them, judged by real etcd and by us. The verdicts must agree.
+//! Checks that etcd-syncer and real etcd accept and reject the same openssl-generated certificates.
+//! The directory contains the table of chains, their generator and the handshake driver.
 //!
-//! Each row makes four handshakes: we present it to etcd as a client and to etcdctl as a server,
-//! and they present it to us.
+//! Each row takes four handshakes. etcd-syncer presents the certificate to etcd as a client and to
+//! etcdctl as a server, and both present it to etcd-syncer.
 
 mod ends;
 mod make;
@@ -49,7 +50,7 @@ async fn keys_and_signatures_with_tls_1_3() -> Result<()> {
     judge(Version::V3_5, &[], &rows::keys()).await
 }
 
-/// Only the handshakes with etcd: etcdctl has no such flag.
+/// Only the handshakes with etcd use TLS 1.2: etcdctl has no such flag.
 #[tokio::test]
 async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
     judge(Version::V3_6, &["--tls-max-version=TLS1.2"], &rows::keys()).await

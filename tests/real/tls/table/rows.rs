@@ -1,4 +1,4 @@
-//! The table. A chain is written from its root to its leaf.
+//! The certificate chains under test, each listed from root to leaf, with the expected verdicts.
 
 use super::make::Trusted::{Namesake, Nothing, Place};
 use super::make::{Link, P256, Row, bare, row};
@@ -129,7 +129,7 @@ pub(super) fn name_constraints() -> Vec<Row> {
         ),
         allows("nameConstraints=permitted;RID:1.2.3"),
         allows("nameConstraints=critical,permitted;RID:1.2.3").refused("critical"),
-        // A list of excluded names that holds a NULL.
+        // A list of excluded names that contains a NULL.
         allows("2.5.29.30=DER:3004a1020500").refused("malformed"),
         forbids("nameConstraints=permitted;IP:127.1.0.0/255.255.0.0"),
         forbids("nameConstraints=permitted;IP:::/::"),
