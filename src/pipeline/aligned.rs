@@ -1,5 +1,5 @@
-//! When a batch waits for more entries, and how many revisions it has for a standby that keeps to
-//! those of the primary. Pure.
+//! Decides when the open batch waits for more entries, and which revisions it covers, so that an
+//! aligned standby keeps the primary's revision numbers. The replica sets the `Alignment`. Pure.
 
 use std::time::Duration;
 
@@ -7,41 +7,45 @@ use super::Pipeline;
 use super::plan::Batch;
 use crate::etcd::ids::Revision;
 
-/// How a standby keeps to the primary's revisions.
+/// How the revision of an aligned standby relates to the primary's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alignment {
-    /// It has them all, and this is its next one. It may be ahead.
+    /// The standby is missing no revision, and this is its next one. The standby may be ahead.
     Next(Revision),
-    /// Revisions are merged: it lacks some already, or is too far behind.
+    /// Revisions are merged, because the standby's revision is already behind or the lag is too
+    /// large.
     Owing,
-    /// It lacks so many that they are not made for a key with a lease either.
+    /// The standby's revision is so far behind that keys with a lease are merged too, instead of
+    /// being padded to their create revision.
     OwingMany,
-    /// Merged batches are too slow, so a key that is deleted and created again does not end one.
+    /// Merged batches are still too slow, so a key that is deleted and recreated no longer ends a
+    /// batch.
     Late,
 }
 
-/// So many entries without a revision wait for the next one. A leader stops after 512 messages that
-/// are not acknowledged.
+/// The maximum number of entries without a revision that wait for an entry with one. A leader stops
+/// sending after 512 unacknowledged messages.
 pub(super) const RIDING_MAX: usize = 256;
-/// And so many bytes, as a leader may send them again and again.
+/// The same limit in bytes, because a leader may resend unacknowledged entries repeatedly.
 pub(super) const RIDING_BYTES_MAX: usize = 64 << 10;
-/// How long a change of users waits: a standby that is promoted needs it.
+/// The maximum delay of an auth change, which the standby needs if it is promoted.
 pub(super) const RIDING_USERS_TIME: Duration = Duration::from_secs(1);
-/// How long a revision waits for another one, to be merged with it, if the standby is ahead.
+/// How long a revision waits to be merged with the next one while the standby is ahead.
 pub(super) const MERGING_TIME: Duration = Duration::from_millis(200);
-/// How long the checkpoint of a frozen primary stays, though clients go on asking for writes: a
-/// switch-over fails if it moves while the standby is taken from the stream. A leader that has sent
-/// too much without an acknowledgement waits as long, also with the end of the freeze.
+/// How long the checkpoint is left unchanged while the primary is frozen, although rejected writes
+/// keep adding entries. A switchover fails if the checkpoint moves while it fences the stream. A
+/// leader that has reached its limit of unacknowledged messages is stalled for this long, which
+/// also delays the entry that ends the freeze.
 pub(super) const FROZEN_TIME: Duration = Duration::from_secs(60);
 
 impl Pipeline {
-    /// Whether the open batch waits for more entries, and how long. That of a frozen primary
-    /// changes no key; that of others would cost an aligned standby a revision that the primary
-    /// does not have.
+    /// Returns `Some` if the open batch should wait for more entries, with an optional timeout. A
+    /// batch waits if the primary is frozen, as it then changes no key, or if it would give an
+    /// aligned standby a revision that the primary does not have.
     pub(super) fn holds(&self) -> Option<Option<Duration>> {
         let open = self.planner.open();
         let (first, last) = open.first().zip(open.last())?;
-        // `switch` waits for the beginning of a freeze, and for its end.
+        // `switch` waits for the start and the end of a freeze, so neither may be delayed.
         if self.writes_all || self.held().is_some() || last.frozen != self.frozen {
             return None;
         }
@@ -63,8 +67,8 @@ impl Pipeline {
         (last.position.revision < next && is_small).then_some(time)
     }
 
-    /// True if an aligned standby merges revisions to catch up, or is ahead: it already has the
-    /// revision that comes last in the open batch.
+    /// True if an aligned standby is merging revisions to catch up, or is ahead, meaning that it
+    /// already has the last revision of the open batch.
     pub(super) fn must_merge(&self) -> bool {
         let Some(Alignment::Next(next)) = self.alignment else {
             return self.alignment.is_some();
@@ -73,12 +77,12 @@ impl Pipeline {
         last.is_some_and(|last| last.position.revision < next)
     }
 
-    /// The batch of exactly this revision, if it can be written together with the batches that
-    /// were just yielded. Anything else stays for [`Pipeline::poll`]: a change of users, a value
-    /// to be read, an entry at fault.
+    /// Returns the batch for exactly `revision`, if it can be written together with the batches
+    /// just returned. Auth changes, entries that need a value and entries that fail are left for
+    /// [`Pipeline::poll`].
     pub fn poll_revision(&mut self, revision: Revision) -> Option<Batch> {
         self.align(Some(Alignment::Next(revision)));
-        // The next poll fails in the same way.
+        // The next `poll` returns the same error.
         self.fill().ok()?;
         let open = self.planner.open();
         let is_plain = open.iter().all(|update| !update.change.has_users());

@@ -1,4 +1,4 @@
-//! Why a stream cannot go on. Each reason names the entry.
+//! The errors of `Pipeline::poll`. Each halts the stream, and identifies the entry or revision.
 
 use super::entry;
 use super::plan::TooLarge;
@@ -33,7 +33,7 @@ pub enum PipelineError {
     },
     #[error("{}", self.to_message())]
     Unsettled(resolve::ResolveError, String),
-    /// A source of ready-made updates has lost one.
+    /// A source of updates, such as a watch, has lost an earlier update.
     #[error("revision {revision} changes {key} in a way that does not follow from its last state")]
     Gap { revision: Revision, key: ShownKey },
 }

@@ -1,16 +1,18 @@
-//! How a planned switch-over freezes a primary: by two alarms for a member that does not exist.
+//! How a switchover freezes the primary: it raises the NOSPACE and CORRUPT alarms for a nonexistent
+//! member. The switchover creates that member id, and the resolver recognizes it in the log.
 //!
-//! A primary under the alarm CORRUPT changes no key and no lease, so the entry that raises it marks
-//! the last state that the standby must have. Later requests are refused until the alarms are
-//! cleared, but for changes of users. Up to 3.5 these are not even checked then, so they wait for
-//! that.
+//! Under the CORRUPT alarm etcd changes no key or lease, so the entry that raises it marks the last
+//! state that the standby needs. Until the alarms are cleared etcd rejects later writes, except for
+//! auth changes. Up to 3.5 it does not even check permissions for those, so the resolver defers
+//! them until the freeze ends.
 //!
-//! A primary may have several standbys, and gives its clients to one of them. So the member's id
-//! says for which one that is: only a switch-over to the same one goes on with it or takes it back.
+//! A primary may have several standbys, but only one takes over its clients. The member id
+//! therefore identifies the standby: only a switchover to that standby may resume or abort the
+//! freeze.
 
 use crate::etcd::ids::{ClusterId, MemberId};
 
-/// The upper half of such a member's id.
+/// The upper 32 bits of a freeze's member id.
 const MARK: u64 = 0x5357_4348;
 
 /// The action that `run` takes when the old primary accepts writes after a promotion. Stored in
@@ -32,7 +34,7 @@ impl GuardPolicy {
         }
     }
 
-    /// A value of a later version is no permission to change the old primary.
+    /// An unknown value, written by a later release, does not permit changing the old primary.
     #[must_use]
     pub fn decode(value: &[u8]) -> Self {
         match value == Self::Freeze.encode() {
@@ -42,7 +44,7 @@ impl GuardPolicy {
     }
 }
 
-/// A member id for a new freeze, for the standby that this stream writes.
+/// The member id for a new freeze on behalf of this standby and stream.
 #[must_use]
 pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {
     let name = [&standby.0.to_be_bytes(), stream.as_bytes()].concat();
@@ -50,13 +52,13 @@ pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {
     MemberId(MARK << 32 | owner << 16 | u64::from(random))
 }
 
-/// True if alarms for this member freeze a primary.
+/// True if `member` is the member id of a freeze.
 #[must_use]
 pub fn is_member(member: MemberId) -> bool {
     member.0 >> 32 == MARK
 }
 
-/// True if they do so for this standby.
+/// True if the freeze `id` belongs to this standby and stream.
 #[must_use]
 pub fn is_for(id: MemberId, standby: ClusterId, stream: &str) -> bool {
     id.0 >> 16 == member(standby, stream, 0).0 >> 16
@@ -74,7 +76,7 @@ mod tests {
         assert!(!is_for(id, other, "s"));
         assert!(!is_for(id, one, "t"));
         assert_ne!(id, member(one, "s", 8), "another freeze");
-        // Syncers of other versions know it by that.
+        // Other releases of etcd-syncer recognize a freeze by this constant.
         assert_eq!(id.0 >> 32, 0x5357_4348);
         assert!(is_member(id) && !is_member(MemberId(7)));
     }

@@ -1,11 +1,12 @@
-//! The input of a pipeline: raft entries, or the updates of a source that sees effects. Pure.
+//! The two kinds of input that `Pipeline::push` accepts: raft entries, and updates from a source
+//! that already knows their effects, such as a watch. Pure.
 
 use super::plan::Update;
 use super::resolve::{PrimaryState, ShownKey};
 use super::{CommittedEntry, Pipeline, PipelineError};
 use crate::etcd::range::KeyRange;
 
-/// One stream feeds one kind.
+/// An input of the pipeline. A stream uses only one of the two implementations.
 pub trait Feed {
     fn feed(self, pipeline: &mut Pipeline);
 }
@@ -22,15 +23,15 @@ impl Feed for Update {
     }
 }
 
-/// Applies the events of one revision of an etcd to `state`, unless they show that an earlier event
-/// was lost. Deletes of neighbours become one range.
+/// Applies the events of one etcd revision to `state`, or fails if they reveal that an earlier
+/// event was lost. Deletes of adjacent keys are combined into one range.
 pub(super) fn accept(
     state: &mut PrimaryState,
     mut update: Update,
 ) -> Result<Update, PipelineError> {
     let (change, revision) = (&mut update.change, update.position.revision);
     for (key, row) in &change.puts {
-        // Nested transactions can put a key twice in one revision, so a version may jump.
+        // Nested transactions can put a key twice in one revision, so its version may skip.
         let follows = state.key(key).is_some_and(|last| {
             last.created == row.meta.created && last.version < row.meta.version
         });

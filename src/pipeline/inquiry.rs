@@ -1,4 +1,5 @@
-//! Asks the primary about an entry that its releases may apply in two ways. Pure.
+//! Queries the primary about an entry that the possible etcd versions would apply differently. The
+//! resolver makes the request through `Polled::Ask`, and the replica performs the lookup. Pure.
 
 use super::entry::{self, Entry};
 use super::releases::AHEAD_BYTES_MAX;
@@ -7,16 +8,17 @@ use super::{PipelineError, Resolver};
 
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
-    /// Why the primary cannot be asked.
+    /// Why the primary cannot be queried.
     failure: Option<String>,
-    /// The write that is to be looked for at the next revision.
+    /// The write to look up at the primary's next revision.
     pub(super) open: Option<Box<Change>>,
-    /// About the next entry.
+    /// The results of the lookups for the next entry.
     pub(super) evidence: Vec<Evidence>,
 }
 
 impl Resolver {
-    /// Answers [`Polled::Ask`](super::Polled::Ask). Without evidence the entry halts the stream.
+    /// Provides the result of [`Polled::Ask`](super::Polled::Ask). After an error, the entry halts
+    /// the stream.
     pub fn answer(&mut self, evidence: Result<Evidence, String>) {
         self.inquiry.open = None;
         match evidence {
@@ -25,7 +27,7 @@ impl Resolver {
         }
     }
 
-    /// None while an answer or later entries are awaited.
+    /// Returns `None` while waiting for a lookup or for later entries.
     pub(super) fn ask_primary(
         &mut self,
         state: &mut PrimaryState,

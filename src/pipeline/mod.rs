@@ -1,7 +1,12 @@
-//! Entries or updates in, batches out. Pure.
+//! Turns committed raft entries, or the updates of another source, into batches for the standby.
+//! `Replica` feeds and polls a `Pipeline`, and performs the IO that it requests. Pure.
 //!
-//! The primary state runs ahead of the standby by the updates that wait here and the batch that is
-//! being written. It knows every key of the primary, in scope or not.
+//! The stages are `entry` (decode), `resolve` (evaluate an entry with etcd's apply rules) and
+//! `plan` (build batches). `scope` selects and renames keys; `reserved` names etcd-syncer's own
+//! keys.
+//!
+//! The primary state is ahead of the standby by the updates that are buffered here and the batch in
+//! flight. It covers every key of the primary, in scope or not.
 
 mod aligned;
 pub mod entry;
@@ -34,64 +39,64 @@ pub use input::Feed;
 pub use releases::{Judge, ReleaseAnswer, Seen, Span, Started};
 pub use resolver::{CommittedEntry, Resolver, Tally};
 
-/// When to leave out states that a key had between.
+/// Whether a batch may skip the intermediate states of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryPolicy {
-    /// Always write each state.
+    /// Always write every state.
     Keep,
-    /// Always write only the last one.
+    /// Always write only the last state.
     Last,
-    /// Each state while the lag is small, only the last one while catching up.
+    /// Write every state while the lag is small, and only the last state while catching up.
     Auto,
 }
 
-/// The caller's next step.
+/// The next step for the caller of `Pipeline::poll`.
 #[derive(Debug)]
 pub enum Polled {
     Batch(Box<Batch>),
-    /// Wait for entries, as the pending ones change nothing that is worth a transaction, or a
-    /// revision that the primary does not have. After this time, if there is one, call
-    /// [`Pipeline::write_all`].
+    /// Wait for more entries: the buffered ones are not worth a transaction, or would create a
+    /// revision that the primary does not have. If a timeout is given, call [`Pipeline::write_all`]
+    /// when it expires.
     Hold(Option<Duration>),
-    /// Read these keys from the standby, which now holds everything before the entry that asks for
-    /// them, and call [`Resolver::provide`]. The names are those on the standby.
+    /// Read these keys from the standby and call [`Resolver::provide`]. The keys have their standby
+    /// names, and the standby contains every write before the entry that needs them.
     Read(Vec<Bytes>),
-    /// Look for this write in the primary at the state's next revision, and call
+    /// Check whether the primary contains this write at the state's next revision, and call
     /// [`Resolver::answer`].
     Ask(Box<Change>),
     Idle,
 }
 
-/// More entries than this waiting is catching up.
+/// With more queued entries than this, the stream is considered to be catching up.
 const CLOSE_BEHIND_ENTRIES: usize = 2_000;
 
 #[derive(Debug)]
 pub struct Pipeline {
     pub resolver: Resolver,
     updates: VecDeque<Update>,
-    /// As of the last update that has left its queue.
+    /// The state after the last dequeued update.
     state: PrimaryState,
     scope: Arc<Scope>,
     next: Next,
     planner: Planner,
     policy: HistoryPolicy,
-    /// The last revision that is wanted.
+    /// The last revision to replicate.
     until: Option<Revision>,
     alignment: Option<Alignment>,
-    /// Entries without a revision are not to wait.
+    /// Flush the open batch even if its entries create no revision.
     writes_all: bool,
-    /// The switch-over that had frozen the primary at the end of the last batch.
+    /// The freeze (by member id) that was in effect on the primary at the end of the last batch.
     frozen: Option<MemberId>,
 }
 
-/// The update after the open batch.
+/// The update that follows the open batch.
 #[derive(Debug, Default)]
 enum Next {
     #[default]
     Queued,
-    /// It is in the state, and the open batch has to go first.
+    /// Already applied to the state, but must wait until the open batch is taken.
     Held(Box<Update>),
-    /// It cannot be written. The state may have it all the same, and is of no more use then.
+    /// Cannot be written. The state may already include the update, and must not be used any more.
     Refused(PipelineError),
 }
 
@@ -123,8 +128,7 @@ impl Pipeline {
         &self.state
     }
 
-    /// For a change that does not come through the pipeline. It must be
-    /// [settled](Self::is_settled).
+    /// For changes that bypass the pipeline. The pipeline must be [settled](Self::is_settled).
     pub fn state_mut(&mut self) -> &mut PrimaryState {
         &mut self.state
     }
@@ -134,29 +138,29 @@ impl Pipeline {
         self.state
     }
 
-    /// Entries and updates that are not in the state yet.
+    /// The number of entries and updates that are not yet applied to the state.
     #[must_use]
     pub fn queued(&self) -> usize {
         self.resolver.queue.len() + self.updates.len()
     }
 
-    /// Entries and updates that are in no batch that was yielded.
+    /// The number of entries and updates that are not yet part of a returned batch.
     #[must_use]
     pub fn unwritten(&self) -> usize {
         self.queued() + self.open().len() + usize::from(self.held().is_some())
     }
 
-    /// Refuses the first entry that makes a revision after this one.
+    /// Makes `poll` fail at the first entry that creates a revision above `revision`.
     pub fn set_until(&mut self, revision: Option<Revision>) {
         self.until = revision;
     }
 
-    /// None if the standby has revisions of its own.
+    /// Pass `None` if the standby is not aligned.
     pub fn align(&mut self, alignment: Option<Alignment>) {
         self.alignment = alignment;
     }
 
-    /// Entries without a revision are not to wait any longer for the next one.
+    /// Makes the next `poll` flush the open batch instead of waiting for an entry with a revision.
     pub fn write_all(&mut self) {
         self.writes_all = true;
     }
@@ -173,14 +177,15 @@ impl Pipeline {
         }
     }
 
-    /// True if the state has changes of keys in scope that are in no batch that was yielded.
+    /// True if the state includes writes to keys in scope that are not yet part of a returned
+    /// batch.
     #[must_use]
     pub fn is_ahead(&self) -> bool {
         let mut all = self.open().iter().chain(self.held());
         all.any(|update| update.change.has_writes(&self.scope))
     }
 
-    /// The same for one key, under the primary's name.
+    /// Like `is_ahead`, for one key. `key` is the name on the primary.
     #[must_use]
     pub fn is_ahead_for(&self, key: &[u8]) -> bool {
         let mut all = self.open().iter().chain(self.held());
@@ -189,7 +194,7 @@ impl Pipeline {
         })
     }
 
-    /// True if every update in the state is in a batch that was yielded.
+    /// True if every update that was applied to the state is part of a returned batch.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.open().is_empty() && self.held().is_none()
@@ -199,14 +204,15 @@ impl Pipeline {
         items.into_iter().for_each(|item| item.feed(self));
     }
 
-    /// The next step. If a batch changes users or roles, [`Pipeline::state`] has their new state
-    /// until the next call. After an error the stream must halt; all earlier entries were yielded.
+    /// Returns the next step. If a batch changes users or roles, [`Pipeline::state`] reflects them
+    /// until the next call. After an error the stream must halt; all earlier entries have been
+    /// returned.
     ///
-    /// Call it only while no batch is being written: a read must see the last batch.
+    /// Must not be called while a batch is in flight, because a requested read must see that batch.
     pub fn poll(&mut self) -> Result<Polled, PipelineError> {
         match self.fill() {
             Ok(()) => {}
-            // The next call fails again.
+            // Flush the earlier entries first. The next call returns the error.
             Err(_) if !self.open().is_empty() => self.writes_all = true,
             Err(error) => return Err(error),
         }
@@ -238,7 +244,7 @@ impl Pipeline {
         Some(batch)
     }
 
-    /// Fills the open batch until it is full, an entry has to wait, or none is left.
+    /// Fills the open batch until it is full, an entry must wait, or the queue is empty.
     fn fill(&mut self) -> Result<(), PipelineError> {
         let is_behind = self.queued() > CLOSE_BEHIND_ENTRIES;
         let (end, merges_leased) = match self.alignment {
@@ -255,7 +261,7 @@ impl Pipeline {
                 return Err(self.refuse(PipelineError::Beyond { index, revision }));
             }
             let history = match self.policy {
-                // No client gets to see the states between in merged revisions.
+                // Clients never see the intermediate states of merged revisions.
                 _ if self.alignment == Some(Alignment::Late) => HistoryMode::Last,
                 HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
                 HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
@@ -268,7 +274,7 @@ impl Pipeline {
             }
         }
         if self.alignment.is_none() {
-            // The next checkpoint answers them.
+            // On an unaligned standby, the next checkpoint serves as the reply to liveness probes.
             self.resolver.questions.clear();
         }
         Ok(())

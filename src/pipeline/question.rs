@@ -1,26 +1,26 @@
-//! How a switch-over asks whether the stream is alive and has everything. Pure.
+//! The probe with which a switchover checks that the stream is running and has caught up. Pure.
 //!
-//! An aligned standby gets no checkpoint for entries without a revision, and one for the question
-//! alone would cost it a revision. So the question is an entry of the primary's log, a look at the
-//! alarms of a member that does not exist, and the answer is a lease in the standby: it has no
-//! keys, ends by itself, and leaves the revision as it is.
+//! An aligned standby gets no checkpoint for entries without a revision, and writing one just for a
+//! probe would add a revision. The probe is therefore an `Alarm` GET for a nonexistent member,
+//! which etcd sends through its raft log. The reply is a lease in the standby, which has no keys,
+//! expires by itself and does not change the revision.
 
 use crate::etcd::ids::{LeaseId, MemberId};
 use crate::pipeline::entry::Op;
 
-/// The upper half of such a member's id.
+/// The upper 32 bits of a probe's member id.
 const MARK: u64 = 0x4153_4b45;
 
-/// The alarm action that a query has in the log.
+/// `AlarmRequest.action` of a query.
 const GET: i32 = 0;
 
-/// A member id for a new question.
+/// The member id for a new probe.
 #[must_use]
 pub fn member(random: u32) -> MemberId {
     MemberId(MARK << 32 | u64::from(random))
 }
 
-/// The question that an entry is, if it is one.
+/// The probe's member id, if `op` is a probe.
 pub(super) fn of(op: &Op) -> Option<MemberId> {
     let Op::Alarm(request) = op else {
         return None;
@@ -29,7 +29,7 @@ pub(super) fn of(op: &Op) -> Option<MemberId> {
     is_question.then_some(MemberId(request.member_id))
 }
 
-/// The lease that answers a question.
+/// The id of the lease that acknowledges a probe.
 #[must_use]
 pub fn answer(question: MemberId) -> LeaseId {
     LeaseId(question.0.cast_signed())

@@ -1,9 +1,10 @@
-//! Which releases of etcd may have applied an entry. Pure.
+//! Tracks which etcd versions may have applied each entry, so that the resolver uses the right
+//! apply rules during upgrades and downgrades. Pure.
 //!
-//! A member says in the log that it has started, and runs one release from there to its next start.
-//! Which one, it is asked: the answer is about the last start that was committed before the
-//! question. Hardly any entry waits for it, as all releases that may have applied it mostly do the
-//! same.
+//! A member publishes its attributes in the log whenever it starts, and runs one version until its
+//! next start. The log does not contain that version, so the source queries the member; the
+//! response applies to the last start that was committed before the query. Entries rarely wait for
+//! a response, because all candidate versions usually agree on the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::pipeline::resolve::{
 };
 use crate::pipeline::{CommittedEntry, Pipeline, PipelineError, Resolver, entry};
 
-/// The releases that members ran, or run: all from the lowest to the highest.
+/// An inclusive range of etcd versions that members run or ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub lowest: Version,
@@ -40,51 +41,55 @@ impl Span {
     }
 }
 
+/// The result of querying one member for its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReleaseAnswer {
     pub member: MemberId,
-    /// None if it does not answer: the others count then.
+    /// `None` if the member did not respond. Only the other members' versions are then considered.
     pub runs: Option<Version>,
-    /// Entries up to here were committed before the question.
+    /// Entries up to this index were committed before the query.
     pub asked_at: RaftIndex,
 }
 
-/// The known releases of the primary's members.
+/// The known etcd versions of the primary's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The releases that its voters run now.
+    /// The versions that the voters currently run.
     pub running: Span,
-    /// Their answers, in the order of the questions.
+    /// The members' responses, in query order.
     pub answers: Vec<ReleaseAnswer>,
 }
 
+/// A member whose version must be queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
-    /// The entry since which that is not known.
+    /// The entry since which the member's version is unknown.
     pub at: RaftIndex,
-    /// Its previous release, or that of the others: an answer that names it needs no confirming.
+    /// The member's previous version, or else that of the other members. A response that matches it
+    /// needs no confirmation.
     pub before: Option<Span>,
-    /// Whether that entry says that it has started.
+    /// Whether the entry `at` records a start of the member.
     pub is_logged: bool,
 }
 
+/// The versions that may have applied one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Judges {
     span: Span,
-    /// Any release may have applied it, and an answer that is under way will tell.
+    /// Any version may have applied the entry; a pending query will narrow that down.
     is_open: bool,
 }
 
-/// How the primary applies entries.
+/// Where the resolver gets the primary's apply rules from.
 #[derive(Clone, Debug)]
 pub enum Judge {
     Rules(Rules),
-    /// As the releases do that its members ran at each entry.
+    /// Derive the rules for each entry from the versions that the members ran at that point.
     Seen(Seen),
 }
 
 impl Judge {
-    /// The rules of the lowest release.
+    /// The rules of the lowest version.
     pub fn rules(&self) -> Result<Rules, UnknownVersion> {
         match self {
             Self::Rules(rules) => Ok(*rules),
@@ -94,13 +99,13 @@ impl Judge {
 }
 
 impl Judges {
-    /// The releases by which the entry is to be decided, the likeliest first.
+    /// The versions under which the entry must be evaluated, most likely first.
     fn versions(&self) -> Vec<Version> {
         let Span { lowest, highest } = self.span;
         let mut versions = vec![lowest, highest];
         if self.is_open {
-            // Older patch releases, too: an operator may go back to one. Or it is newer than any
-            // known.
+            // Include older patch versions, as an operator may downgrade, and one that is newer
+            // than any known version.
             versions.extend(known_releases());
             versions.push(BEYOND_KNOWN);
         } else {
@@ -110,35 +115,37 @@ impl Judges {
             }));
         }
         if highest.is_beyond_known() {
-            // Patch releases take over from newer releases.
+            // An unknown patch version may contain backports from newer minor versions.
             versions.push(NEWEST);
         }
         versions
     }
 }
 
-/// Whether it can be known which release applied an entry.
+/// Whether the version that applied an entry can be determined.
 enum Ahead {
     Settled,
     Later,
     Never,
 }
 
-/// Less than the limit on data that is received but not yet in the standby.
+/// The limit for looking ahead in the log. Must be below the limit on data that is received but not
+/// yet written to the standby.
 pub(super) const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 const NEWEST: Version = LAST_KNOWN[LAST_KNOWN.len() - 1];
 const BEYOND_KNOWN: Version = Version::new(NEWEST.major, NEWEST.minor, NEWEST.patch + 1);
 
-/// The releases that a member may run after a start: an operator may have downgraded it.
+/// The versions that a member may run after a restart, which may have been a downgrade.
 const ANY: Span = Span {
     lowest: Version::new(LAST_KNOWN[0].major, LAST_KNOWN[0].minor, 0),
     highest: NEWEST,
 };
 
 impl Pipeline {
-    /// From now on the primary applies entries so. `before`: the releases that may have applied the
-    /// first of them, if that is known; `voters`: the primary's, before that entry.
+    /// Sets the apply rules for all following entries. `before` is the range of versions that may
+    /// have applied the first of them, if known. `voters` are the primary's voters before that
+    /// entry.
     pub fn set_judge(&mut self, judge: Judge, before: Option<Span>, voters: &[MemberId]) {
         let seen = match judge {
             Judge::Rules(rules) => return self.state.set_rules(rules),
@@ -154,21 +161,21 @@ impl Pipeline {
 }
 
 impl Resolver {
-    /// The releases that may apply the next entry; none if only the rules are known.
+    /// The versions that may have applied the next entry; `None` if the rules are fixed.
     #[must_use]
     pub fn releases(&self) -> Option<Span> {
         self.releases.as_ref().map(Releases::span)
     }
 
-    /// The members that must be asked for their release.
+    /// The members whose version must be queried.
     #[must_use]
     pub fn unknown_members(&self) -> BTreeMap<MemberId, Started> {
         let releases = self.releases.as_ref();
         releases.map_or_else(BTreeMap::new, Releases::unknown)
     }
 
-    /// Resolves the next entry, with the values that were read for it; none if it will be known
-    /// soon which release applied it.
+    /// Resolves the next entry, using the values that were read for it. Returns `None` if the entry
+    /// must wait until its version or its outcome on the primary is known.
     pub(super) fn resolve(
         &mut self,
         state: &mut PrimaryState,
@@ -197,8 +204,8 @@ impl Resolver {
         }
     }
 
-    /// Lets the next entry be decided as all releases do that may have applied it. True if it will
-    /// be known better.
+    /// Configures `state` with all versions that may have applied the entry at `index`. Returns
+    /// true if a pending query will narrow them down.
     fn judge(
         &mut self,
         state: &mut PrimaryState,
@@ -215,7 +222,8 @@ impl Resolver {
         Ok(judges.is_open)
     }
 
-    /// Searches the entries after the next one for evidence of the release that applied it.
+    /// Scans the queued entries for another restart of the queried members. If there is none before
+    /// the query, the responses also apply to the next entry.
     fn look_ahead(&mut self, is_open: bool) -> Ahead {
         let Some(releases) = &mut self.releases else {
             return Ahead::Never;
@@ -254,28 +262,28 @@ impl Resolver {
 
 #[derive(Clone, Debug)]
 pub(super) struct Releases {
-    /// The releases that applied the first entries. Counts as long as no member is known.
+    /// The versions that applied the first entries. Used while no member's version is known.
     before: Span,
     voters: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Member>,
-    /// In their order.
+    /// In query order.
     answers: Vec<ReleaseAnswer>,
-    /// Those whose rules the state was given last.
+    /// The versions whose rules were last set on the state.
     in_force: Option<Judges>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
-    /// The releases that it runs, or ran before its last start; none if it does not count.
+    /// The versions that the member runs, or ran before its last start; `None` if it is ignored.
     runs: Option<Span>,
-    /// Its last start, if its release since then is unknown.
+    /// The index of the member's last start, if its version since then is unknown.
     started: Option<RaftIndex>,
-    /// Whether the log has that start.
+    /// Whether that start is recorded in the log.
     is_logged: bool,
 }
 
 impl Member {
-    /// Its answer about its last start.
+    /// The first response to a query that was made after the member's last start.
     fn answer(&self, id: MemberId, answers: &[ReleaseAnswer]) -> Option<ReleaseAnswer> {
         let started = self.started?;
         let mut answers = answers.iter();
@@ -294,11 +302,11 @@ fn either(one: Option<Span>, other: Option<Span>) -> Option<Span> {
 }
 
 impl Releases {
-    /// Those of the entries after `index`.
+    /// Tracks the versions for the entries after `index`.
     pub(super) fn new(before: Span, voters: &[MemberId], index: RaftIndex) -> Self {
         let member = Member {
             runs: Some(before),
-            // With several the next entries may come from any.
+            // In a mixed cluster, this member may run any of the versions.
             started: (before.lowest != before.highest).then_some(index),
             is_logged: false,
         };
@@ -315,10 +323,10 @@ impl Releases {
         self.voters = voters.iter().copied().map(MemberId).collect();
     }
 
-    /// A member says in this entry that it has started.
+    /// Records that the entry at `index` announces a start of member `id`.
     fn note_start(&mut self, id: MemberId, index: RaftIndex) {
         let runs = self.members.get(&id).and_then(|member| {
-            // If its release was never confirmed, it may have been either.
+            // If the last response was never confirmed, the member may have run either version.
             let answer = member.answer(id, &self.answers);
             either(
                 member.runs,
@@ -333,8 +341,9 @@ impl Releases {
         self.members.insert(id, member);
     }
 
-    /// A log that is read from its beginning may start before an upgrade: voters of which nothing
-    /// is known yet ran this older minor release. A new cluster first announces 3.0.
+    /// A log that is read from its beginning may predate an upgrade, so voters whose version is
+    /// still unknown may have run this older minor version. A new cluster first announces 3.0,
+    /// which is ignored.
     fn note_cluster_version(&mut self, version: Version) {
         if Rules::of(version).is_err() || version.line() >= self.before.lowest.line() {
             return;
@@ -368,7 +377,8 @@ impl Releases {
         started.collect()
     }
 
-    /// Members that may have started once more before they answered, and when they were asked.
+    /// The voters that may have restarted again before they responded, each with the index at which
+    /// it was queried.
     fn doubtful(&self) -> BTreeMap<MemberId, RaftIndex> {
         let answers = self
             .counted()
@@ -378,7 +388,8 @@ impl Releases {
             .collect()
     }
 
-    /// No member started once more before it was asked.
+    /// Accepts all responses. Call it once no member is known to have restarted again before its
+    /// query.
     fn settle(&mut self) {
         for (id, member) in &mut self.members {
             if let Some(answer) = member.answer(*id, &self.answers) {
@@ -387,10 +398,10 @@ impl Releases {
         }
     }
 
-    /// The releases that the next process must reckon with.
+    /// The versions that an instance resuming from here must allow for.
     pub(super) fn span(&self) -> Span {
-        // At the beginning of the log nothing tells of another release yet, so the release that was
-        // found when we joined stands for all, as it does after a snapshot.
+        // At the beginning of the log there is no sign of another version yet, so the version found
+        // when joining is assumed for all members, as it is after a snapshot.
         let is_beginning = self.counted().all(|(_, member)| member.runs.is_none());
         let spans = self.counted().filter_map(|(id, member)| {
             let answer = member.answer(id, &self.answers);
@@ -405,8 +416,7 @@ impl Releases {
         spans.reduce(Span::and).unwrap_or(self.before)
     }
 
-    /// The releases that may have applied the entry at `index`, which comes after all others so
-    /// far.
+    /// The versions that may have applied the entry at `index`. Must be called in log order.
     fn of(&mut self, index: RaftIndex) -> Judges {
         let (mut span, mut is_open) = (None, false);
         for (id, member) in &mut self.members {
@@ -449,16 +459,16 @@ mod tests {
         Some(Span::one(version))
     }
 
-    /// The span of an entry, none while it is open.
+    /// The version range of an entry; `None` while a query is pending.
     fn of(releases: &mut Releases, index: u64) -> Option<Span> {
         let judges = releases.of(RaftIndex(index));
         (!judges.is_open).then_some(judges.span)
     }
 
-    /// Such as 3.5.27, which allows some requests that the last patch of each minor release
-    /// refuses.
+    /// For example 3.5.27, which allows some requests that the latest patch of every minor version
+    /// rejects.
     #[test]
-    fn any_patch_release_may_have_started() {
+    fn restarted_member_may_run_any_patch_version() {
         let judges = Judges {
             span: Span::one(NEW),
             is_open: true,
@@ -485,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_it_is_open_until_the_member_answers() {
+    fn version_is_unknown_after_a_restart_until_the_member_responds() {
         let mut releases = Releases::new(Span::one(OLD), &[A, B], RaftIndex(10));
         assert_eq!(of(&mut releases, 11), one(OLD));
         assert_eq!(asked(&releases), []);
@@ -503,9 +513,9 @@ mod tests {
         );
     }
 
-    /// All run the newest release, and one goes back to an older one while the syncer ends.
+    /// All members run the newest version, and one is downgraded while the instance shuts down.
     #[test]
-    fn the_next_process_asks_who_started_and_did_not_answer() {
+    fn next_instance_queries_members_after_an_unresolved_restart() {
         let (before, after) = (NEWEST, Version::new(3, 6, 14));
         let mut last = Releases::new(Span::one(before), &[A, B], RaftIndex(10));
         last.note_start(A, RaftIndex(12));
@@ -522,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_at_the_first_entries_leaves_the_release_that_it_found() {
+    fn version_found_at_join_is_kept_at_the_start_of_the_log() {
         let mut releases = Releases::new(Span::one(NEW), &[], RaftIndex(0));
         releases.set_voters(&[A.0]);
         releases.note_start(A, RaftIndex(3));
@@ -531,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_from_before_an_upgrade_is_judged_by_the_older_release_too() {
+    fn log_from_before_an_upgrade_also_uses_the_older_version() {
         let mut releases = Releases::new(Span::one(NEW), &[], RaftIndex(0));
         releases.set_voters(&[A.0]);
         releases.note_start(A, RaftIndex(3));
@@ -545,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn another_release_counts_from_the_start_on_unless_there_was_one_more() {
+    fn new_version_applies_from_the_restart_unless_another_follows() {
         let mut releases = Releases::new(Span::one(OLD), &[A], RaftIndex(10));
         releases.note_start(A, RaftIndex(12));
         answer(&mut releases, A, NEW, 20);
@@ -561,9 +571,10 @@ mod tests {
         assert_eq!(of(&mut again, 21), one(NEW));
     }
 
-    /// While we lag, members answer already as they will be after entries that we have not seen.
+    /// While the stream lags, a member's response may reflect restarts that have not been read from
+    /// the log yet.
     #[test]
-    fn an_answer_does_not_tell_of_earlier_entries() {
+    fn response_does_not_apply_to_entries_before_the_restart() {
         let mut releases = Releases::new(Span::one(OLD), &[A], RaftIndex(10));
         answer(&mut releases, A, NEW, 40);
         assert_eq!(of(&mut releases, 20), one(OLD));
@@ -572,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mixture_stays_one_until_it_is_over() {
+    fn versions_stay_mixed_until_the_last_member_is_upgraded() {
         let mut releases = Releases::new(BOTH, &[A, B], RaftIndex(10));
         assert_eq!(of(&mut releases, 11), None);
         assert_eq!(asked(&releases), [(A, 10), (B, 10)]);
@@ -585,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_or_does_not_vote_does_not_count() {
+    fn unresponsive_members_and_learners_are_ignored() {
         let mut releases = Releases::new(BOTH, &[A, B], RaftIndex(10));
         answer(&mut releases, A, NEW, 15);
         releases.answers.push(ReleaseAnswer {

@@ -1,13 +1,14 @@
-//! The part of the standby's keyspace that is ours. Pure.
+//! The names of the keys that etcd-syncer stores in a standby, shared by the replica, the ledger
+//! and the operator commands. Pure.
 //!
-//! It is never replicated from a primary that has such keys itself, never deleted by a replayed
-//! range delete, and no part of a comparison.
+//! These keys are never replicated from a primary that has such keys itself, never deleted by a
+//! replayed range delete, and excluded from comparisons.
 
 use bytes::Bytes;
 
 use crate::etcd::range::KeyRange;
 
-/// Everything that we keep in a standby begins with this.
+/// The prefix of every key that etcd-syncer stores in a standby for itself.
 pub const PREFIX: &str = "-etcd-syncer-meta-/";
 
 #[must_use]
@@ -15,13 +16,13 @@ pub fn range() -> KeyRange {
     KeyRange::prefix(&Bytes::from_static(PREFIX.as_bytes()))
 }
 
-/// Everything of a stream begins with this.
+/// The prefix of all reserved keys of one stream.
 #[must_use]
 pub fn stream_prefix(stream: &str) -> String {
     format!("{PREFIX}{stream}/")
 }
 
-/// The name of the stream that a reserved key belongs to, if it belongs to one.
+/// The stream that a reserved key belongs to, if any.
 #[must_use]
 pub fn stream_of(key: &[u8]) -> Option<&str> {
     let rest = key.strip_prefix(PREFIX.as_bytes())?;
@@ -34,64 +35,65 @@ pub fn checkpoint_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/checkpoint").into()
 }
 
-/// Up to format 5 a promotion deleted the checkpoint, and left a record here.
+/// Up to checkpoint format 5, a promotion deleted the checkpoint and stored a record in this key.
 #[must_use]
 pub fn promotion_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/promotion").into()
 }
 
-/// Exists while the cluster is open for clients, so that load balancers can route by it. Its value
-/// is the time of opening in seconds since 1970: of two clusters, the later one has the clients.
+/// Exists while the cluster accepts clients, so that load balancers can route by it. The value is
+/// the Unix time, in seconds, at which the cluster was opened: if both clusters have the key,
+/// clients belong to the more recent one.
 #[must_use]
 pub fn open_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/open").into()
 }
 
-/// Exists while the old primary of a promoted cluster is to be guarded, and says how.
+/// Exists while the old primary of a promoted cluster must be guarded. The value is a
+/// `GuardPolicy`.
 #[must_use]
 pub fn guard_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/guard").into()
 }
 
-/// A key that asks the process of a stream to compare and mend the standby, and that is gone once
-/// that is done.
+/// Requests the running instance to compare and repair the standby. Deleted once that is done.
 #[must_use]
 pub fn repair_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/repair").into()
 }
 
-/// A key without meaning, written to raise the revision.
+/// Written only to advance the standby's revision; the value is meaningless.
 #[must_use]
 pub fn padding_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/padding").into()
 }
 
-/// The private copies that a stream with a shared scope keeps of its keys.
+/// The range in which a stream with a shared scope stores private copies of its keys.
 #[must_use]
 pub fn copies(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
 }
 
-/// Everything that a stream's ledger ever had.
+/// The range of all ledger keys of a stream, of every generation.
 #[must_use]
 pub fn ledger(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/").into())
 }
 
-/// The point up to which all stray writes are repaired. It lies in the ledger's range, so that it
-/// is deleted with the ledger when a former primary becomes a standby again.
+/// Stores the point up to which all stray writes have been repaired. The key is inside the ledger's
+/// range so that it is deleted with the ledger when a former primary becomes a standby again.
 #[must_use]
 pub fn verified_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/verified").into()
 }
 
-/// The chunks of the bases of all generations.
+/// The base chunks of all generations.
 #[must_use]
 pub fn ledger_bases(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/base/").into())
 }
 
-/// The chunks of one generation's base.
+/// The base chunks of one generation.
 #[must_use]
 pub fn ledger_base(stream: &str, generation: u64) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/base/{generation:016x}/").into())
@@ -107,7 +109,7 @@ pub fn ledger_journal(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/journal/{number:016x}").into()
 }
 
-/// The changes that precede the journal with this number, one by one.
+/// The individual changes that precede the journal record `number`.
 #[must_use]
 pub fn ledger_group(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/group/{number:016x}").into()

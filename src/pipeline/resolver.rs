@@ -1,4 +1,5 @@
-//! The raft log as a source: committed entries in, updates out. Pure.
+//! Converts the queue of committed raft entries into updates for `Pipeline`: decodes each entry,
+//! resolves it against the primary state, and pauses if it needs values or a lookup. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::etcd::ids::{MemberId, RaftIndex};
 #[derive(Clone, Debug)]
 pub struct CommittedEntry {
     pub entry: Committed,
-    /// Voters and learners after it, if it changed them.
+    /// The voters and learners after the entry, if it changed the membership.
     pub members: Option<ConfState>,
 }
 
@@ -31,27 +32,27 @@ pub struct Tally {
     pub without_effect: u64,
 }
 
-/// Values that are read at once for an entry that needs them, as long as few are known.
+/// The number of values in the first read for an entry that compares values by order.
 const VALUES_AT_ONCE: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct Resolver {
     pub(super) queue: VecDeque<CommittedEntry>,
     scope: Arc<Scope>,
-    /// The standby's names of the keys whose values the next entry needs.
+    /// The standby names of the keys whose values the next entry needs.
     pub(super) wanted: Vec<Bytes>,
     pub(super) values: Values,
     pub(super) inquiry: Inquiry,
-    /// None if the rules are given, and not found out.
+    /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) releases: Option<Releases>,
-    /// The end of this freeze was looked for in all entries before this one.
+    /// A freeze, and the index up to which the queue has been searched for its end.
     pub(super) thaw: (MemberId, RaftIndex),
-    /// Bytes of the entries that were resolved since the last batch.
+    /// The total size of the entries resolved since the last batch.
     pub(super) open_bytes: usize,
-    /// Those of a switch-over, for an aligned standby to answer.
+    /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
     pub questions: Vec<MemberId>,
     pub tallies: BTreeMap<&'static str, Tally>,
-    /// Not reported yet.
+    /// Disagreements between members that have not been reported yet.
     pub disagreements: Vec<(RaftIndex, Disagreement)>,
 }
 
@@ -63,7 +64,7 @@ impl Resolver {
         }
     }
 
-    /// Values that were asked for; None for a key that the standby does not hold.
+    /// Provides the requested values; `None` for a key that does not exist in the standby.
     pub fn provide(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
         self.wanted.clear();
         for (name, value) in values {
@@ -73,8 +74,8 @@ impl Resolver {
         }
     }
 
-    /// Applies the next entry to `state`; None if there is none, or it has to wait. `frozen`: the
-    /// switch-over that the standby names.
+    /// Applies the next entry to `state`. Returns `None` if the queue is empty or the entry must
+    /// wait. `frozen` is the freeze that the standby's checkpoint records.
     pub(super) fn next(
         &mut self,
         state: &mut PrimaryState,
@@ -84,8 +85,8 @@ impl Resolver {
             return Ok(None);
         };
         let entry = entry::decode(&committed.entry)?;
-        // Any client may have asked a frozen primary for this change of users. It counts only if
-        // clients stay there.
+        // A frozen primary up to 3.5 accepts auth changes from any client. Replicate such a change
+        // only if the freeze is lifted, so that clients stay on the primary.
         if let Some(member) = frozen_by(state, frozen)
             && state.is_unchecked(&entry)
             && !self.thaws(member)
@@ -136,15 +137,15 @@ impl Resolver {
         })
     }
 
-    /// The names of some keys whose values are not known yet and the standby has. They may be
-    /// enough without the others: one compare that does not hold decides for all.
+    /// The standby names of some of the keys whose values are still unknown. A subset may be
+    /// enough, because one failed compare decides the whole list.
     fn names(&self, entry: &Entry, wanted: &[Bytes]) -> Result<Vec<Bytes>, PipelineError> {
         let keys = wanted.iter();
         let (known, unknown): (Vec<_>, Vec<_>) = keys.partition(|key| self.values.knows(key));
         let names = unknown.iter().filter_map(|key| self.scope.to_standby(key));
         let mut names: Vec<Bytes> = names.collect();
         if !names.is_empty() {
-            // As many again each time: the entry is decided anew after each.
+            // Double the known values with each read, as the entry is evaluated again every time.
             names.truncate(known.len().max(VALUES_AT_ONCE));
             return Ok(names);
         }
@@ -155,7 +156,7 @@ impl Resolver {
         })
     }
 
-    /// True if an entry that waits clears an alarm of this member.
+    /// True if a queued entry clears an alarm of `member`.
     fn thaws(&mut self, member: MemberId) -> bool {
         if self.thaw.0 != member {
             self.thaw = (member, RaftIndex(0));
@@ -176,7 +177,8 @@ impl Resolver {
     }
 }
 
-/// Of several switch-overs the one goes on that the standby names.
+/// The freeze in effect. If there are several, the one that the checkpoint records takes
+/// precedence.
 fn frozen_by(state: &PrimaryState, named: Option<MemberId>) -> Option<MemberId> {
     let named = named.filter(|member| state.alarms().is_frozen_by(*member));
     named.or_else(|| state.alarms().frozen_by())

@@ -1,4 +1,4 @@
-//! Entries in, batches out.
+//! Tests of the whole pipeline, from raft entries to batches.
 
 use prost::Message as _;
 
@@ -38,7 +38,7 @@ fn scoped(scope: Scope, policy: HistoryPolicy) -> Pipeline {
     Pipeline::new(state, Arc::new(scope), LIMITS, policy)
 }
 
-/// Keys below `a/`, named as below `copy/`, but for those below `a/x/`.
+/// Includes `a/` except for `a/x/`, and rewrites `a/` to `copy/`.
 fn part() -> Scope {
     let text = |text: &str| vec![text.to_owned()];
     let prefixes = scope::parse(&text("a/"), &text("a/x/"), &text("a/=copy/"));
@@ -80,7 +80,7 @@ fn put(key: &str, value: &str) -> InternalRaftRequest {
     }
 }
 
-/// If the value of `key` is greater than `than`, puts `then`.
+/// A Txn that puts `then` if the value of `key` is greater than `than`.
 fn put_if_greater(key: &str, than: &str, then: &str) -> InternalRaftRequest {
     put_if_all_greater(&[key], than, then)
 }
@@ -149,7 +149,7 @@ fn is_idle(pipeline: &mut Pipeline) -> bool {
 }
 
 #[test]
-fn what_waits_becomes_one_batch() {
+fn queued_entries_form_one_batch() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     assert!(is_idle(&mut pipeline));
     pipeline.push([committed(1, put("a", "1")), committed(2, put("b", "2"))]);
@@ -173,7 +173,7 @@ fn what_waits_becomes_one_batch() {
 }
 
 #[test]
-fn history_is_kept_while_close_behind_and_left_out_while_catching_up() {
+fn history_is_kept_at_low_lag_and_skipped_while_catching_up() {
     let mut close = pipeline(HistoryPolicy::Auto);
     close.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
     assert_eq!(batch(&mut close), (vec![1], vec![written("a", "1")]));
@@ -189,7 +189,7 @@ fn history_is_kept_while_close_behind_and_left_out_while_catching_up() {
 }
 
 #[test]
-fn an_ordering_compare_is_asked_of_the_standby_after_everything_before_it() {
+fn ordering_compare_reads_the_standby_after_earlier_writes() {
     for (value, outcome) in [("m", true), ("c", false)] {
         let mut pipeline = pipeline(HistoryPolicy::Auto);
         pipeline.push([
@@ -215,10 +215,11 @@ fn an_ordering_compare_is_asked_of_the_standby_after_everything_before_it() {
 }
 
 #[test]
-fn values_are_read_by_and_by() {
+fn values_are_read_in_growing_chunks() {
     let names: Vec<String> = (0..1_000).map(|name| format!("{name:04}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    // How many are read each time, and the entry's writes, if this key has a small value.
+    // Returns the size of each read and the entry's write count, if the key `small` has a low
+    // value.
     let read = |small: &str| {
         let value = |name: &[u8]| if name == small.as_bytes() { "a" } else { "z" };
         let mut pipeline = pipeline(HistoryPolicy::Last);
@@ -253,7 +254,7 @@ fn values_are_read_by_and_by() {
 }
 
 #[test]
-fn a_standby_that_holds_something_else_is_found_out() {
+fn wrong_value_in_the_standby_is_detected() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     pipeline.push([
         committed(1, put("a", "m")),
@@ -269,7 +270,7 @@ fn a_standby_that_holds_something_else_is_found_out() {
 }
 
 #[test]
-fn what_comes_before_an_entry_that_is_not_understood_still_goes_out() {
+fn entries_before_an_undecodable_one_are_still_written() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     pipeline.push([
         committed(1, put("a", "1")),
@@ -284,7 +285,7 @@ fn what_comes_before_an_entry_that_is_not_understood_still_goes_out() {
     }
 }
 
-/// A login, which changes nothing.
+/// A login, which creates an entry without any effect.
 fn authenticate() -> InternalRaftRequest {
     InternalRaftRequest {
         authenticate: Some(etcdpb::AuthenticateRequest::default()),
@@ -304,7 +305,7 @@ fn add_user(name: &str) -> InternalRaftRequest {
 }
 
 #[test]
-fn users_come_in_batches_of_their_own_with_the_state_that_they_lead_to() {
+fn auth_changes_get_their_own_batches_with_the_matching_state() {
     let mut pipeline = pipeline(HistoryPolicy::Last);
     pipeline.push([
         committed(1, put("a", "1")),
@@ -344,7 +345,7 @@ fn users_come_in_batches_of_their_own_with_the_state_that_they_lead_to() {
 }
 
 #[test]
-fn what_is_not_in_scope_moves_the_checkpoint_and_nothing_else() {
+fn keys_out_of_scope_only_advance_the_checkpoint() {
     let mut pipeline = scoped(part(), HistoryPolicy::Auto);
     let delete = etcdpb::DeleteRangeRequest {
         key: "a/x/".into(),
@@ -380,7 +381,7 @@ fn what_is_not_in_scope_moves_the_checkpoint_and_nothing_else() {
 }
 
 #[test]
-fn a_unit_that_waits_for_the_next_batch_is_renamed_once() {
+fn update_deferred_to_the_next_batch_is_rewritten_once() {
     let text = |texts: &[&str]| {
         texts
             .iter()
@@ -395,7 +396,7 @@ fn a_unit_that_waits_for_the_next_batch_is_renamed_once() {
 }
 
 #[test]
-fn a_value_is_read_under_the_name_that_it_has_on_the_standby() {
+fn value_is_read_under_its_standby_key() {
     let mut pipeline = scoped(part(), HistoryPolicy::Auto);
     pipeline.push([
         committed(1, put("a/1", "m")),
@@ -414,7 +415,7 @@ fn a_value_is_read_under_the_name_that_it_has_on_the_standby() {
 }
 
 #[test]
-fn an_ordering_compare_of_what_is_not_in_scope_stops_the_stream_by_name() {
+fn ordering_compare_out_of_scope_halts_and_reports_the_key() {
     let mut pipeline = scoped(part(), HistoryPolicy::Auto);
     pipeline.push([
         committed(1, put("b", "m")),
@@ -434,9 +435,9 @@ fn an_ordering_compare_of_what_is_not_in_scope_stops_the_stream_by_name() {
     }
 }
 
-/// Of several compares one that does not hold is enough.
+/// One failed compare decides the Txn, so the value outside the scope is not needed.
 #[test]
-fn what_is_in_scope_may_decide_for_all() {
+fn failed_compare_in_scope_decides_the_txn() {
     for (value, decides) in [("c", true), ("m", false)] {
         let mut pipeline = scoped(part(), HistoryPolicy::Auto);
         pipeline.push([
@@ -464,9 +465,9 @@ fn what_is_in_scope_may_decide_for_all() {
     }
 }
 
-/// Keys outside the scope are recorded in the ledger, so they count.
+/// Keys outside the scope are recorded in the ledger, so they count towards the batch size.
 #[test]
-fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
+fn batch_size_is_limited_even_if_no_key_is_in_scope() {
     let limits = BatchLimits {
         batch_bytes_max: 1_000,
         ..LIMITS
@@ -477,7 +478,7 @@ fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
     let (indexes, writes) = batch(&mut pipeline);
     assert!((10..30).contains(&indexes.len()), "{}", indexes.len());
     assert_eq!(writes, []);
-    // One key again and again is one line.
+    // Repeated puts of one key take only one ledger record.
     let state = PrimaryState::new(settings(), Position::START);
     let mut pipeline = Pipeline::new(state, Arc::new(part()), limits, HistoryPolicy::Last);
     pipeline.push((1..=100).map(|index| committed(index, put("b", "v"))));
@@ -485,7 +486,7 @@ fn a_batch_has_an_end_though_nothing_in_it_is_in_scope() {
 }
 
 #[test]
-fn an_aligned_standby_gets_no_revision_of_its_own() {
+fn aligned_standby_gets_no_extra_revision() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     let holds = |pipeline: &mut Pipeline| match pipeline.poll() {
         Ok(Polled::Hold(time)) => time,
@@ -500,7 +501,7 @@ fn an_aligned_standby_gets_no_revision_of_its_own() {
         [1, 2],
         "it goes with the next revision"
     );
-    // The standby is ahead by one.
+    // The standby is one revision ahead.
     pipeline.align(Some(Alignment::Next(Revision(4))));
     assert_eq!(holds(&mut pipeline), Some(MERGING_TIME));
     pipeline.push([committed(4, put("b", "2"))]);
@@ -555,7 +556,7 @@ fn a_backlog_of_any_length_goes_one_revision_at_a_time() {
 }
 
 #[test]
-fn an_entry_at_fault_is_left_for_the_next_poll() {
+fn failing_entry_is_left_for_the_next_poll() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     let mut unknown = committed(2, put("b", "1"));
     unknown.entry.data = Bytes::from_static(b"\xff");
@@ -566,7 +567,7 @@ fn an_entry_at_fault_is_left_for_the_next_poll() {
 }
 
 #[test]
-fn a_question_is_known_by_its_member() {
+fn liveness_probe_is_recognized_by_its_member_id() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
     pipeline.align(Some(Alignment::Next(Revision(2))));
     let question = question::member(7);
@@ -577,9 +578,9 @@ fn a_question_is_known_by_its_member() {
     assert_eq!(std::mem::take(&mut pipeline.resolver.questions), []);
 }
 
-/// The state has taken it in, and the standby will not.
+/// The state already includes the entry, which the standby will never receive.
 #[test]
-fn what_is_beyond_the_limit_is_said_before_the_last_batch_is_written() {
+fn entry_beyond_the_last_revision_fails_after_the_last_batch() {
     let mut pipeline = pipeline(HistoryPolicy::Keep);
     pipeline.set_until(Some(Revision(2)));
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
@@ -599,7 +600,7 @@ fn alarm(action: i32, member: MemberId, kind: i32) -> InternalRaftRequest {
     }
 }
 
-/// The last entry of the next batch, and who froze the primary by then.
+/// The index of the last entry in the next batch, and the freeze in effect at that entry.
 fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
     match pipeline.poll().unwrap() {
         Polled::Batch(batch) => batch
@@ -613,9 +614,9 @@ fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
 const RAISE: i32 = 1;
 const CLEAR: i32 = 2;
 
-/// So that a switch-over finds the checkpoint where it was, and a leader hears from us in the end.
+/// A switchover needs a stable checkpoint, but the leader needs an acknowledgement eventually.
 #[test]
-fn what_a_frozen_primary_refuses_moves_the_checkpoint_now_and_then() {
+fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
     let (ours, other) = (freeze::member(ClusterId(1), "s", 7), MemberId(7));
     let mut pipeline = pipeline(HistoryPolicy::Keep);
     let mut log = (1..).zip([
@@ -661,9 +662,9 @@ fn what_a_frozen_primary_refuses_moves_the_checkpoint_now_and_then() {
     );
 }
 
-/// Two may begin a switch-over at once, and the checkpoint must not move under the first.
+/// Two switchovers may start at once, and the second must not move the checkpoint under the first.
 #[test]
-fn a_second_freeze_does_not_take_the_place_of_the_first() {
+fn second_freeze_does_not_replace_the_first() {
     let (first, second) = (
         freeze::member(ClusterId(1), "s", 7),
         freeze::member(ClusterId(1), "s", 6),
@@ -684,9 +685,9 @@ fn a_second_freeze_does_not_take_the_place_of_the_first() {
     assert_eq!(next(&mut pipeline), Some((5, Some(second))));
 }
 
-/// Up to 3.5 anybody can change them then.
+/// Up to 3.5, any client can change users while an alarm is active.
 #[test]
-fn users_of_a_frozen_primary_wait_for_the_end_of_the_freeze() {
+fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     let ours = freeze::member(ClusterId(1), "s", 7);
     let secured = |version| {
         let rules = Rules::of(version).unwrap();
@@ -747,9 +748,9 @@ fn users_of_a_frozen_primary_wait_for_the_end_of_the_freeze() {
     assert_eq!(users(&pipeline), 2);
 }
 
-/// An alarm of no type is raised in 3.4, and in 3.5 it is not.
+/// etcd 3.4 stores an alarm of type NONE, and 3.5 ignores it.
 #[test]
-fn what_releases_apply_differently_counts_as_the_one_did_that_ran() {
+fn entry_is_resolved_by_the_version_that_applied_it() {
     let start = || InternalRaftRequest {
         cluster_member_attr_set: Some(etcdpb::ClusterMemberAttrSetRequest::default()),
         ..Default::default()
@@ -801,7 +802,7 @@ fn raw(index: u64, request: &'static [u8]) -> CommittedEntry {
 }
 
 #[test]
-fn a_field_that_is_not_known_means_nothing_to_known_releases() {
+fn unknown_field_is_ignored_only_for_known_versions() {
     let put = || raw(2, b"\x22\x05\x0a\x01a\x78\x01");
     let start = || InternalRaftRequest {
         cluster_member_attr_set: Some(etcdpb::ClusterMemberAttrSetRequest::default()),
@@ -842,9 +843,9 @@ fn a_field_that_is_not_known_means_nothing_to_known_releases() {
     }
 }
 
-/// Anybody can have such a request written into the log, and up to 3.6 etcd does not look at text.
+/// Any client can get such a request into the log, and up to 3.6 etcd does not validate UTF-8.
 #[test]
-fn a_name_that_is_no_text_is_nobodys_until_it_is_given() {
+fn non_utf8_name_halts_only_when_the_user_is_created() {
     let (add, delete) = (b"\xe2\x44\x03\x0a\x01\xff", b"\xea\x44\x03\x0a\x01\xff");
     let log = || [raw(1, delete), raw(2, add), committed(3, put("a", "1"))];
     let with_auth = |is_enabled| {
@@ -892,7 +893,7 @@ fn the_deepest_txn_fits_on_the_stack_of_a_thread() {
         assert_eq!(next(&mut pipeline), Some((1, None)));
         pipeline.state().keys().len()
     };
-    // Half the stack of a tokio thread, which has other frames on it too.
+    // Half the stack of a tokio thread, which also needs room for other frames.
     let thread = std::thread::Builder::new().stack_size(1 << 20);
     let keys = thread.spawn(move || [resolved(false), resolved(true)]);
     assert_eq!(keys.unwrap().join().unwrap(), [1, 0]);

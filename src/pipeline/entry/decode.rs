@@ -1,4 +1,4 @@
-//! Decodes the bytes of one committed entry into its request. Pure.
+//! Decodes the bytes of one committed entry into its request, for the resolver. Pure.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,14 +12,13 @@ use crate::etcd::wire::{Wire, WireFields};
 
 /// Decodes one committed entry.
 ///
-/// Refuses any entry that it does not know completely: another entry type, another kind of request,
-/// no request or several, a request without an id, bytes that etcd would not have written. Only
-/// unknown parts that a client can have put into its request are left out, and noted: see
-/// [`LeftOut`].
+/// Rejects an unknown entry type or request kind, an entry with no request or several, a request
+/// without an id, and any encoding that etcd would not have produced. Unknown parts that a client
+/// can add to its own request are dropped instead, and recorded in [`LeftOut`].
 ///
 /// # Errors
-/// The part that is not understood, with the entry's index. The stream must halt: the entry may
-/// have changed anything.
+/// Reports the entry's index and the part that was not understood. The stream must halt, because
+/// the entry may have changed anything.
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
@@ -78,7 +77,8 @@ fn undecodable(what: &str, error: &prost::DecodeError) -> DecodeProblem {
 }
 
 fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
-    // Releases up to 3.6 write zeros out, so the length says nothing here.
+    // etcd up to 3.6 encodes zero fields explicitly, so the length check for requests is no use
+    // here.
     check(&schema::RAFTPB_CONFCHANGE, "conf change", &committed.data)?;
     let change = raftpb::ConfChange::decode(committed.data.clone())
         .map_err(|error| undecodable("the conf change", &error))?;
@@ -88,8 +88,8 @@ fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
     Ok(Op::ConfChange(change))
 }
 
-/// True if the entry is a request of the v2 API without a wrapper: id, then a method by its name.
-/// In a v3 request no text can stand at that place.
+/// True if the entry is a bare v2 API request, which starts with an id and a method name. A v3
+/// request cannot have a string in that position.
 fn is_v2(data: &[u8]) -> bool {
     let mut fields = WireFields::of(data);
     let id = fields.next();
@@ -153,7 +153,7 @@ fn the_one(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
     found.pop().ok_or(DecodeProblem::NoRequest)
 }
 
-/// Every request that is set; an entry has exactly one.
+/// All request fields that are set. A valid entry has exactly one.
 fn requests(request: etcdpb::InternalRaftRequest) -> Vec<Op> {
     let r = request;
     [
@@ -199,7 +199,7 @@ const ENTRY_NORMAL: u32 = 0;
 const ENTRY_CONF_CHANGE: u32 = 1;
 const ENTRY_CONF_CHANGE_V2: u32 = 2;
 
-/// 0 add, 1 remove, 2 update, 3 add learner.
+/// The conf change types are 0 (add), 1 (remove), 2 (update) and 3 (add learner).
 const CONF_CHANGE_TYPE_LAST: u32 = 3;
 
 const V2_METHODS: [&str; 7] = ["PUT", "POST", "DELETE", "GET", "QGET", "HEAD", "SYNC"];

@@ -1,12 +1,13 @@
-//! The errors of the decoder.
+//! The errors for entries that cannot be decoded.
 
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::schema::DEPTH_MAX;
 use crate::text::{Command, Message, ToMessage, message};
 
-/// An entry that is not understood. Always a halt: going on would skip the entry's effect.
+/// An entry that cannot be decoded. Always halts the stream, as continuing would skip the entry's
+/// effect.
 ///
-/// No message holds a value, a name or a secret of the entry.
+/// The messages never contain a value, a name or a secret from the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub struct EntryError {
@@ -40,27 +41,27 @@ pub enum DecodeProblem {
          check whether this version of etcd-syncer supports the primary's release"
     )]
     EntryType { kind: u32, name: &'static str },
-    /// A field that this version does not know, a field of another form, or broken bytes.
+    /// An unknown field, a field with the wrong wire type, or malformed bytes.
     #[error(
         "{finding}; check whether this version of etcd-syncer supports the primary's release, \
          and if it does, compare the entry on the primary's members with etcd-dump-logs"
     )]
     Content {
-        /// The place and kind of the finding, without any content.
+        /// The location and kind of the problem, without any of the entry's content.
         finding: String,
     },
     #[error("its transactions are nested more than {} levels deep", DEPTH_MAX / 2)]
     TooDeep,
-    /// All fields are known, and writing the message again gives another length.
+    /// All fields are known, but re-encoding the message gives a different length.
     #[error(
         "{message} is {given_bytes} bytes long and {encoded_bytes} when written again: a field is \
          repeated or written in a way that etcd does not use; inspect the entry with etcd-dump-logs"
     )]
     NotCanonical {
         message: &'static str,
-        /// Length in the log.
+        /// The length in the log.
         given_bytes: usize,
-        /// Length as etcd would write it.
+        /// The length that etcd's encoding would have.
         encoded_bytes: usize,
     },
     #[error(
@@ -79,7 +80,7 @@ pub enum DecodeProblem {
          inspect the entry with etcd-dump-logs"
     )]
     NoId { kind: &'static str },
-    /// A membership change of a kind that etcd does not have.
+    /// A conf change type that etcd does not define.
     #[error(
         "conf change type {0} is not known; \
          check whether this version of etcd-syncer supports the primary's release"

@@ -1,6 +1,8 @@
-//! Turns the bytes of committed entries into typed operations. Pure.
+//! The first stage of the pipeline: decodes committed raft entries into typed operations for the
+//! resolver. `op` defines the operations, `decode` parses them and `error` lists the failures.
+//! Pure.
 //!
-//! An entry that is not understood completely is refused: see [`decode`].
+//! An entry that is not fully understood is rejected: see [`decode`].
 
 mod decode;
 mod error;
@@ -18,14 +20,14 @@ use bytes::Bytes;
 
 use crate::etcd::ids::{RaftIndex, Term};
 
-/// A committed entry as the learner hands it out, not yet understood.
+/// A committed raft entry as the learner delivers it, not yet decoded.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Its place in the log; consecutive entries have consecutive indexes.
+    /// Consecutive entries have consecutive indexes.
     pub index: RaftIndex,
-    /// Never falls from one entry to the next.
+    /// Never decreases from one entry to the next.
     pub term: Term,
-    /// The entry type as logged: 0 normal, 1 conf change, anything else is refused by the decoder.
+    /// The raft entry type: 0 is normal and 1 is a conf change. The decoder rejects all others.
     pub kind: u32,
     pub data: Bytes,
 }

@@ -1,4 +1,4 @@
-//! The requests that an entry can carry, as a closed set.
+//! A decoded entry, and the closed set of requests that it can contain.
 
 use crate::etcd::ids::{MemberId, RaftIndex, Term};
 use crate::etcd::pb::{etcdpb, raftpb};
@@ -9,20 +9,21 @@ use crate::etcd::version::Version;
 pub struct Entry {
     pub index: RaftIndex,
     pub term: Term,
-    /// On whose behalf it was proposed; all empty when the entry carries no request.
+    /// All fields are empty if the entry contains no v3 request.
     pub header: Header,
     pub op: Op,
     pub left_out: LeftOut,
 }
 
-/// Who proposed a request, as the proposing member noted it.
+/// The request id and the client's credentials, as recorded by the proposing member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Request id; its top 16 bits are the low 16 bits of the proposing member's id.
+    /// The top 16 bits are the low 16 bits of the proposing member's id.
     pub id: u64,
-    /// Authenticated user, empty if none.
+    /// The authenticated user, or empty.
     pub username: String,
-    /// Auth revision that goes with the credentials, 0 if none.
+    /// The auth revision of the credentials, or 0. For a JWT it is the revision at login; for a
+    /// simple token or a certificate, the proposing member's current revision.
     pub auth_revision: u64,
 }
 
@@ -32,16 +33,16 @@ pub struct Header {
     reason = "each variant is named after the request it holds"
 )]
 pub enum Op {
-    /// No payload: a new leader opens its term with it.
+    /// The empty entry with which a new leader starts its term.
     Empty,
-    /// Membership of the primary changes; handled by the learner, no effect on keys.
+    /// A membership change. The learner handles it, and it has no effect on keys.
     ConfChange(raftpb::ConfChange),
-    /// A request of the v2 API, which 3.5 and earlier still use for member attributes and the
-    /// cluster version. No effect on the v3 keyspace.
+    /// A v2 API request, which etcd up to 3.5 still uses for member attributes and the cluster
+    /// version. It has no effect on the v3 keyspace.
     V2 {
-        /// HTTP method as logged.
+        /// The HTTP method.
         method: String,
-        /// Path in the v2 tree.
+        /// The path in the v2 store.
         path: String,
         /// The cluster version, if the request sets it.
         version: Option<Version>,
@@ -79,7 +80,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The minor release of the oldest member, if the entry announces it.
+    /// The cluster version (the minor version of the oldest member), if the entry sets it.
     #[must_use]
     pub fn cluster_version(&self) -> Option<Version> {
         if let Self::ClusterVersionSet(request) = self {
@@ -91,7 +92,8 @@ impl Op {
         *version
     }
 
-    /// The member that tells its name, as each does when it starts; none if this is something else.
+    /// The member whose attributes the entry publishes, if any. Every member does that when it
+    /// starts.
     #[must_use]
     pub fn started_member(&self) -> Option<MemberId> {
         if let Self::ClusterMemberAttrSet(request) = self {
@@ -104,7 +106,7 @@ impl Op {
         u64::from_str_radix(id, 16).ok().map(MemberId)
     }
 
-    /// The kind's name, for messages and counters.
+    /// The name of the request kind, for messages and counters.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {

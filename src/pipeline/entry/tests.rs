@@ -1,4 +1,4 @@
-//! The decoder against byte vectors of real entries, everything it must refuse, and random bytes.
+//! Tests the decoder with bytes from real logs, entries that it must reject, and random bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -53,7 +53,7 @@ fn decode_op(request: &Request) -> Op {
     entry.op
 }
 
-/// One request of each kind with every field set, and the op that it decodes to.
+/// One request of each kind with every field set, and the op that it must decode to.
 fn every_request() -> Vec<(Request, Op)> {
     let mut all = Vec::new();
     macro_rules! with {
@@ -374,7 +374,7 @@ fn an_empty_entry_opens_a_term() {
 }
 
 #[test]
-fn a_put_of_a_real_log() {
+fn put_from_a_real_log_is_decoded() {
     let bytes = b"\x22\x08\x0a\x02k0\x12\x02v0\xa2\x06\x0a\x08\x85\xf8\xad\xcf\x82\xbf\xa8\x87\x6b";
     let entry = decode(&committed(0, bytes.as_slice())).unwrap();
     assert_eq!(entry.header.id, 0x6b0e_a1f8_29eb_7c05);
@@ -388,7 +388,7 @@ fn a_put_of_a_real_log() {
     );
 }
 
-/// Id, method, path and value, then the zeros that the v2 encoding writes out.
+/// Encodes the id, method, path and value, followed by the zero fields that v2 writes explicitly.
 fn v2_entry(method: &str, path: &str, value: &str) -> Vec<u8> {
     let mut bytes = b"\x08\x81\xf8\xad\xcf\x82\xbf\xa8\x87\x6b".to_vec();
     for (tag, text) in [(0x12, method), (0x1a, path), (0x22, value)] {
@@ -402,7 +402,7 @@ fn v2_entry(method: &str, path: &str, value: &str) -> Vec<u8> {
 }
 
 #[test]
-fn v2_requests_are_told_apart() {
+fn v2_requests_are_recognized() {
     let path = "/0/members/2d273ed66ea46b0e/attributes";
     let value = r#"{"name":"m1","clientURLs":["http://127.0.0.1:12002"]}"#;
     let cases = [
@@ -429,7 +429,7 @@ fn v2_requests_are_told_apart() {
 }
 
 #[test]
-fn what_only_looks_like_v2_is_refused() {
+fn malformed_v2_request_is_rejected() {
     let content = |finding: &str| DecodeProblem::Content {
         finding: finding.into(),
     };
@@ -456,7 +456,7 @@ fn a_wrapped_v2_request_is_refused() {
 }
 
 #[test]
-fn entry_types_beyond_conf_change_are_refused_by_name() {
+fn unknown_entry_types_are_rejected_and_reported() {
     assert_eq!(
         problem(2, ""),
         DecodeProblem::EntryType {
@@ -528,7 +528,7 @@ fn exactly_one_request_with_an_id_is_accepted() {
 }
 
 #[test]
-fn what_no_client_can_have_written_is_refused() {
+fn fields_that_no_client_can_send_are_rejected() {
     let finding = |bytes: &[u8]| match problem(0, bytes.to_vec()) {
         DecodeProblem::Content { finding } => finding,
         other => panic!("{other:?}"),
@@ -550,10 +550,10 @@ fn what_no_client_can_have_written_is_refused() {
     );
 }
 
-/// Entries of real logs, of requests with a field 15, a group, a field 2^30, a number of too many
-/// bits, a number instead of text, and text that is none.
+/// Entries from real logs whose requests contain a field 15, a group, a field 2^30, an overlong
+/// varint, a number in place of a string, and invalid UTF-8.
 #[test]
-fn what_members_pass_over_is_left_out() {
+fn fields_that_etcd_ignores_are_dropped() {
     let fields = LeftOut {
         fields: true,
         text: false,
@@ -606,8 +606,8 @@ fn what_members_pass_over_is_left_out() {
 }
 
 #[test]
-fn what_etcd_would_not_write_is_refused() {
-    // put twice, which decoders merge
+fn non_canonical_encoding_is_rejected() {
+    // The `put` field occurs twice; protobuf decoders merge the two.
     let (put, _) = &every_request()[1];
     let twice = [vec![0x22, 0x03, 0x0a, 0x01, b'a'], put.encode_to_vec()].concat();
     assert_eq!(
@@ -631,7 +631,7 @@ fn nesting_has_a_limit() {
 }
 
 #[test]
-fn no_message_holds_content() {
+fn error_messages_contain_no_entry_content() {
     let secret = "hunter2";
     let mut request = every_request().remove(13).0;
     let add = request.auth_user_add.as_mut().unwrap();
@@ -705,9 +705,9 @@ proptest! {
         let _ = decode(&committed(kind, data));
     }
 
-    /// An entry that is accepted whole is a v2 request, or equals its request encoded again.
+    /// An entry that is accepted without omissions is either a v2 request or survives re-encoding.
     #[test]
-    fn changed_entries_are_decoded_or_refused(data in mutated()) {
+    fn mutated_entries_are_decoded_or_rejected(data in mutated()) {
         if let Ok(entry) = decode(&committed(0, data.clone())) {
             let again = Request::decode(data.as_slice()).map(|request| request.encoded_len());
             let known = matches!(entry.op, Op::V2 { .. } | Op::Empty);

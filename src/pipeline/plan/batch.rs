@@ -1,4 +1,5 @@
-//! Consecutive updates, merged for one transaction. Pure.
+//! `Batch`: consecutive updates, merged so that the replica can commit them in one transaction.
+//! Pure.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ pub struct Batch {
     updates: Vec<Update>,
     change: Change,
     size: Size,
-    /// Keys with a lease need not have their revisions.
+    /// Keys with a lease do not have to keep their create revisions.
     pub(super) merges_leased: bool,
-    /// The releases of etcd that may apply the entry after it, if they are known.
+    /// The etcd versions that may apply the entry after this batch, if known.
     pub releases: Option<Span>,
-    /// Writes that stand for no change of the primary, such as repairs.
+    /// Writes that do not correspond to a change on the primary, such as repairs.
     pub repairs: Vec<Write>,
 }
 
@@ -46,7 +47,7 @@ impl Batch {
         &self.updates
     }
 
-    /// All updates as one.
+    /// The merged change of all updates.
     #[must_use]
     pub fn change(&self) -> &Change {
         &self.change
@@ -57,7 +58,7 @@ impl Batch {
         self.size
     }
 
-    /// The primary's revision after it.
+    /// The primary's revision after the batch.
     #[must_use]
     pub fn revision(&self) -> Option<Revision> {
         self.updates.last().map(|last| last.position.revision)
@@ -68,7 +69,7 @@ impl Batch {
         self.change.writes(&self.scope).chain(repairs)
     }
 
-    /// True if merging `later` would hide a state of a key in scope.
+    /// True if merging `later` would drop an intermediate state of a key in scope.
     pub(super) fn hides_a_state(&self, later: &Change) -> bool {
         let Change { puts, deletes, .. } = &self.change;
         let is_put_twice = |key: &Bytes| puts.contains_key(key) && self.scope.contains(key);
@@ -77,7 +78,7 @@ impl Batch {
             || self.hides_a_lifetime(later)
     }
 
-    /// True if one of the two puts a key in scope that the other deletes.
+    /// True if the batch puts a key in scope that `later` deletes, or the other way round.
     pub(super) fn hides_a_lifetime(&self, later: &Change) -> bool {
         let (ours, puts, deletes) = (&self.change, later.puts.keys(), later.deletes.iter());
         let recreated = puts.filter(|key| ours.deletes.contains(key));
@@ -85,8 +86,9 @@ impl Batch {
         recreated.chain(deleted).any(|key| self.scope.contains(key))
     }
 
-    /// The revision in which an aligned standby must get it, where that matters. For entries it
-    /// does if the last one created a key with a lease: locks go by create revisions.
+    /// The revision at which an aligned standby must write the batch, if that matters. For log
+    /// entries it matters if the last revision created a key with a lease, because locks are
+    /// ordered by create revision.
     #[must_use]
     pub fn needs_revision(&self) -> Option<Revision> {
         let last = self.revision()?;
@@ -104,7 +106,7 @@ impl Batch {
     }
 
     /// # Panics
-    /// If an entry does not follow the last one.
+    /// If `update` is an entry that does not directly follow the previous one.
     pub fn add(&mut self, update: Update) {
         if let (Some(last), UpdateOrigin::Entry(..)) = (self.updates.last(), update.origin) {
             let (last, next) = (last.position, update.position);
@@ -116,7 +118,8 @@ impl Batch {
         self.updates.push(update);
     }
 
-    /// Without a walk over the whole batch. Ranges that become one still count apart.
+    /// An upper bound for the size after merging `later`, computed without scanning the whole
+    /// batch. Ranges that coalesce are still counted separately.
     pub(super) fn size_with(&self, later: &Change) -> Size {
         let mut size = self.size.and(later.size(&self.scope));
         let deleted = later.deletes.iter();
@@ -139,7 +142,7 @@ impl Batch {
         size
     }
 
-    /// Removes the first half, and returns it. None for a single entry, key or user.
+    /// Removes and returns the first half. Returns `None` for a single entry, key or user.
     pub fn split_first(&mut self) -> Option<Self> {
         let mut repairs = Vec::new();
         let updates = match self.updates.as_mut_slice() {

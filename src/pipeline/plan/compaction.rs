@@ -1,13 +1,13 @@
-//! Which revision of the standby stands for a revision of the primary. Pure.
+//! Maps revisions of the primary to revisions of the standby, so that the replica can replicate
+//! compactions. Pure.
 //!
-//! The two keyspaces count differently, so a compaction cannot be carried over by its number.
-//! After each batch both revisions are noted; a compaction of the primary at revision `r` then
-//! becomes one of the standby at the last noted revision that holds no more than `r`: every state
-//! of the primary that is still to be seen there is still to be seen here, as far as it was ever
-//! written here.
+//! The two clusters may number their revisions differently, so both revisions are recorded after
+//! each batch. When the primary is compacted at `r`, the standby is compacted at the last recorded
+//! revision that contains nothing newer than `r`. Every state that is still readable on the primary
+//! thus stays readable on the standby, provided that it was written there.
 //!
-//! No batch both deletes and puts a key, so none of these revisions is one at which etcd 3.5 to 3.7
-//! would lose a key.
+//! No batch both deletes and puts a key, so compacting at these revisions cannot trigger the key
+//! loss of etcd 3.5 to 3.7.
 
 use std::collections::VecDeque;
 
@@ -15,9 +15,9 @@ use crate::etcd::ids::Revision;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionPolicy {
-    /// When the primary's is, as far.
+    /// Compact the standby whenever the primary is compacted, up to the corresponding revision.
     Follow,
-    /// By others, or never.
+    /// Leave the standby's compaction to other tools.
     None,
 }
 
@@ -28,14 +28,14 @@ impl CompactionPolicy {
     }
 }
 
-/// Pairs of revisions that hold the same, of the past.
+/// Past pairs of revisions at which the primary and the standby had the same content.
 #[derive(Clone, Debug)]
 pub struct Milestones {
-    /// Strictly ascending in both. The last one is the last batch.
+    /// Strictly ascending in both revisions. The last point is for the latest batch.
     points: VecDeque<Milestone>,
-    /// Of so many batches one is kept for good.
+    /// One point is retained for every `stride` batches.
     stride: usize,
-    /// How many batches the last point stands for.
+    /// The number of batches that the last point covers.
     since: usize,
 }
 
@@ -45,12 +45,12 @@ struct Milestone {
     standby: i64,
 }
 
-/// How many are kept at most. With more, every second one goes, and fewer are kept from then on: a
-/// hundred batches a second for two weeks lie about five minutes apart.
+/// The maximum number of points. At the limit, every second point is dropped and the stride
+/// doubles. After two weeks at 100 batches per second, the points are about five minutes apart.
 const MILESTONES_MAX: usize = 4096;
 
 impl Milestones {
-    /// Begins where the standby's revision `standby` matches the primary's revision `primary`.
+    /// Starts with one pair of corresponding revisions.
     #[must_use]
     pub fn new(primary: Revision, standby: i64) -> Self {
         Self {
@@ -60,7 +60,7 @@ impl Milestones {
         }
     }
 
-    /// A batch was written.
+    /// Records the revisions after a batch was written.
     pub fn note(&mut self, primary: Revision, standby: i64) {
         let replaced = self.points.pop_back_if(|last| last.primary >= primary);
         if replaced.is_none() {
@@ -78,15 +78,15 @@ impl Milestones {
         self.points.push_back(Milestone { primary, standby });
     }
 
-    /// At which revision to compact the standby when the primary is compacted at `compacted`; none
-    /// if that lies before everything that is known. Earlier revisions are forgotten.
+    /// The revision at which to compact the standby when the primary is compacted at `compacted`,
+    /// or `None` if that precedes all recorded points. Drops the earlier points.
     pub fn compact(&mut self, compacted: Revision) -> Option<i64> {
         let count = self
             .points
             .partition_point(|point| point.primary <= compacted);
         let last = count.checked_sub(1)?;
         self.points.drain(..last);
-        // With room to spare, the next ones may lie closer together.
+        // Record points more densely again now that there is room.
         while self.stride > 1 && self.points.len() < MILESTONES_MAX / 4 {
             self.stride /= 2;
         }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_goes_to_the_last_revision_that_holds_no_more() {
+    fn compaction_maps_to_the_last_revision_at_or_before_it() {
         let mut milestones = Milestones::new(Revision(10), 100);
         milestones.note(Revision(12), 101);
         milestones.note(Revision(12), 103);
@@ -152,9 +152,10 @@ mod tests {
     }
 
     proptest! {
-        /// Never more than the primary gave up, and always the most that is known.
+        /// The result is the latest recorded revision that does not exceed the primary's
+        /// compaction.
         #[test]
-        fn nothing_that_the_primary_shows_is_lost(
+        fn standby_is_never_compacted_further_than_the_primary(
             steps in prop::collection::vec((0..3_i64, 1..4_i64), 1..60),
             compacted in 0..100_i64,
         ) {

@@ -1,13 +1,16 @@
-//! Collects updates into batches that a standby can take. Pure.
+//! The last stage of the pipeline: groups updates into batches that fit one transaction on the
+//! standby. `update`, `batch` and `write` contain the data types, `nest` fits writes into
+//! `--max-txn-ops`, `compaction` maps compactions to the standby, and `auth` plans auth calls.
+//! Pure.
 //!
-//! Users and roles are not changed by a transaction. Entries that change them come in batches of
-//! their own, as many in a row as there are: their result is applied before the batch is written,
-//! and everything before them is written by then. Only for an aligned standby the next revision is
-//! in that batch, too, as it gets no transaction without one.
+//! Users and roles cannot be changed in a transaction, so consecutive auth changes form a batch of
+//! their own. They are applied after all earlier batches, and before their own batch is written. On
+//! an aligned standby that batch also contains the next revision, because every transaction there
+//! must correspond to a revision of the primary.
 //!
-//! A batch holds whole primary revisions only. Within one revision only the net effect is written,
-//! so the standby never holds a delete and a put of one key in one revision: a compaction exactly
-//! there would destroy the key in etcd 3.5 to 3.7.
+//! A batch contains only whole revisions of the primary, and only their net effect. The standby
+//! therefore never deletes and puts one key in the same revision; a compaction at exactly that
+//! revision would destroy the key in etcd 3.5 to 3.7.
 
 pub mod auth;
 mod batch;
@@ -27,28 +30,29 @@ use std::sync::Arc;
 use crate::etcd::ids::{RaftIndex, Revision};
 use crate::pipeline::scope::Scope;
 
-/// The limits of one transaction of the standby.
+/// The limits for one transaction on the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchLimits {
-    /// Operations in a batch, beside the checkpoint. A single larger revision still goes alone.
+    /// The maximum operations per batch, excluding the checkpoint. A larger revision is written
+    /// alone.
     pub batch_ops_max: usize,
-    /// Bytes of the operations in a batch and of its journal. A single larger revision still goes
+    /// The maximum size of a batch's operations and journal record. A larger revision is written
     /// alone.
     pub batch_bytes_max: usize,
-    /// The standby's `--max-txn-ops`: the longest list in one transaction.
+    /// The standby's `--max-txn-ops`, which limits the length of each list in a transaction.
     pub txn_ops_max: usize,
 }
 
-/// The policy for a batch that touches a key for the second time.
+/// What to do when an update touches a key that the open batch already writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryMode {
-    /// End the batch there, so that the standby shows each state of each key.
+    /// End the batch, so that the standby's history has every state of the key.
     Keep,
     /// Write only the last state.
     Last,
 }
 
-/// A revision that no transaction of the standby can take.
+/// A revision that does not fit in any transaction on the standby.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "entry {index} changes {ops} keys or ranges in one revision, and one transaction of the standby \
@@ -65,11 +69,11 @@ pub struct TooLarge {
 #[derive(Debug)]
 pub struct Planner {
     limits: BatchLimits,
-    /// Operations that one transaction can carry beside the checkpoint and the journal.
+    /// The number of operations that fit in one transaction next to the checkpoint and the journal.
     capacity: usize,
     scope: Arc<Scope>,
     open: Batch,
-    /// Where batches end at the latest, if the standby has the primary's revisions.
+    /// For an aligned standby, the last revision that a batch may contain.
     end: Option<Revision>,
 }
 
@@ -89,24 +93,24 @@ impl Planner {
         }
     }
 
-    /// The standby has the primary's revisions, and a batch ends with this one: the standby's next,
-    /// or a later one to merge the revisions before it. Then every end and every beginning of a key
-    /// still goes into a revision of its own, which keeps create revisions apart. So does the
-    /// creation of a key with a lease, as locks and elections go by its revision, unless that would
-    /// take too long: then `merges_leased`.
+    /// For an aligned standby, ends the batch at `end`: the standby's next revision, or a later one
+    /// in order to merge revisions. Even then, the creation and the deletion of one key never share
+    /// a batch, which keeps create revisions distinct. Creating a key with a lease also ends a
+    /// merged batch, because locks and elections depend on its create revision. `merges_leased`
+    /// disables that when it would be too slow.
     pub fn align(&mut self, end: Option<Revision>, merges_leased: bool) {
         self.end = end;
         self.open.merges_leased = merges_leased;
     }
 
-    /// Adds the next entry to the open batch, or returns it if the batch must go first.
+    /// Adds the next update to the open batch, or returns it if the batch must be written first.
     pub fn push(
         &mut self,
         update: Update,
         history: HistoryMode,
     ) -> Result<Option<Update>, TooLarge> {
         let ops = update.change.writes(&self.scope).count();
-        // Deletes alone need not go by a transaction.
+        // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
         if self.goes_first(&update, history) || !fits && !self.open().is_empty() {
             return Ok(Some(update));
@@ -123,21 +127,21 @@ impl Planner {
         Ok(None)
     }
 
-    /// True if the open batch must be written before this entry.
+    /// True if the open batch must be written before `update` is added.
     fn goes_first(&self, update: &Update, history: HistoryMode) -> bool {
         let (open, change, revision) = (&self.open, &update.change, update.position.revision);
         let Some(last) = open.revision() else {
             return false;
         };
-        // Also for a revision without a net effect.
+        // This also applies to a revision without a net effect.
         if let Some(end) = self.end.filter(|_| revision > last) {
-            // A standby that is ahead is past the needed revision, and stays ahead unless it
-            // merges.
+            // A standby that is ahead has already passed the needed revision, and only realigns by
+            // merging.
             let is_needed = end == Revision(i64::MAX) && open.needs_revision().is_some();
             if last >= end || is_needed || open.hides_a_lifetime(change) {
                 return true;
             }
-            // Entries without a revision would cost an aligned standby one if they went alone.
+            // Written alone, entries without a revision would add one to an aligned standby.
             if end == revision && open.size().ops == 0 {
                 return false;
             }
@@ -158,7 +162,7 @@ impl Planner {
         self.open.updates()
     }
 
-    /// The open batch; None if it holds no entry.
+    /// Takes the open batch, or returns `None` if it is empty.
     pub fn take(&mut self) -> Option<Batch> {
         let batch = std::mem::replace(&mut self.open, Batch::new(&self.scope, None));
         (!batch.updates().is_empty()).then_some(batch)

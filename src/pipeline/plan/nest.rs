@@ -1,39 +1,38 @@
-//! Arranges the operations of one transaction so that each list in it stays within the standby's
-//! `--max-txn-ops`. Pure.
+//! Nests the operations of one transaction so that every list stays within the standby's
+//! `--max-txn-ops`. The replica uses it for its transactions. Pure.
 //!
-//! etcd counts the operations of a transaction list by list: a transaction whose longest list has
-//! `n` operations leaves `limit - n` to the lists of each transaction nested in it. So nesting lets
-//! one atomic transaction carry thousands of operations.
+//! etcd applies the limit to each list: if a transaction's longest list has `n` operations, each
+//! transaction nested in it gets a limit of `limit - n`. With nesting, one atomic transaction can
+//! therefore contain thousands of operations.
 //!
 //! # Source
 //! etcd `server/etcdserver/api/v3rpc/key.go`, `checkTxnRequest` (3.4 to 3.7).
 
-/// A list of operations with transactions nested in it.
+/// An element of a transaction's list: an operation or a nested transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Nested<T> {
     Op(T),
-    /// A transaction without a condition, which does all of these.
+    /// A transaction without compares, which runs all of its elements.
     Txn(Vec<Nested<T>>),
 }
 
-/// The longest list for a batch in one transaction of a standby with this `--max-txn-ops`: three
-/// places are for the checkpoint, the journal and one more change of the ledger.
+/// The maximum list length for a batch under this `--max-txn-ops`. Three slots are reserved for the
+/// checkpoint, the journal and one more ledger write.
 #[must_use]
 pub fn list_max(txn_ops_max: usize) -> usize {
     txn_ops_max.saturating_sub(3)
 }
 
-/// How many levels of nesting are used at most; three carry 950,000 operations at the default
-/// limit.
+/// The maximum nesting depth. Three levels fit 950,000 operations at the default limit.
 const DEPTH_MAX: usize = 3;
 
-/// The number of operations that a list of at most `list_max` entries can carry.
+/// The number of operations that fit, with nesting, under a limit of `list_max`.
 #[must_use]
 pub fn capacity(list_max: usize) -> usize {
     capacity_at(list_max, DEPTH_MAX)
 }
 
-/// The smallest `--max-txn-ops` of a standby with which one transaction carries so many operations.
+/// The smallest `--max-txn-ops` with which `ops` operations fit in one transaction.
 #[must_use]
 pub fn enough_txn_ops(ops: usize) -> usize {
     let mut limits = 1..;
@@ -41,7 +40,7 @@ pub fn enough_txn_ops(ops: usize) -> usize {
     enough.unwrap_or(usize::MAX)
 }
 
-/// Each list shortens those below it by its own length, so lists of one length carry the most.
+/// Each list reduces the limit below it by its own length, so equal lengths maximize the capacity.
 fn capacity_at(list_max: usize, depth: usize) -> usize {
     let levels = 1..=(depth + 1).min(list_max);
     let products = levels.map(|levels| {
@@ -52,7 +51,7 @@ fn capacity_at(list_max: usize, depth: usize) -> usize {
     products.max().unwrap_or(0)
 }
 
-/// Arranges `ops` so that no list is longer than it may be; None if they do not fit.
+/// Nests `ops` so that every list is within its limit. Returns `None` if they do not fit.
 pub fn nest<T>(ops: Vec<T>, list_max: usize) -> Option<Vec<Nested<T>>> {
     (0..=DEPTH_MAX)
         .find(|depth| capacity_at(list_max, *depth) >= ops.len())
@@ -62,7 +61,7 @@ pub fn nest<T>(ops: Vec<T>, list_max: usize) -> Option<Vec<Nested<T>>> {
         })
 }
 
-/// Takes as many operations as a list of `list_max` entries can hold with `depth` levels below it.
+/// Takes as many operations as fit in a list of `list_max` elements with `depth` levels below it.
 fn fill<T>(
     ops: &mut impl ExactSizeIterator<Item = T>,
     list_max: usize,
@@ -85,7 +84,7 @@ fn fill<T>(
 mod tests {
     use super::*;
 
-    /// etcd's own check, written down once more.
+    /// A reimplementation of etcd's check.
     fn fits<T>(list: &[Nested<T>], limit: usize) -> bool {
         list.len() <= limit
             && list.iter().all(|entry| match entry {
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_that_is_named_is_enough_and_no_smaller_one_is() {
+    fn suggested_limit_is_the_smallest_that_suffices() {
         for ops in [1, 2, 27, 100, 5_000, 75_000, capacity(list_max(128)) + 1] {
             let enough = enough_txn_ops(ops);
             assert!(capacity(list_max(enough)) >= ops, "{ops}");
@@ -129,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn every_count_that_fits_is_carried_whole_and_in_order() {
+    fn nesting_keeps_all_operations_in_order() {
         for limit in 1..=9 {
             let most = capacity(limit);
             for count in 0..=most {

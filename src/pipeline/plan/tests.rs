@@ -1,4 +1,4 @@
-//! Batches against a plain map.
+//! Tests the planner, partly by comparing the effect of its batches with a plain map.
 
 use std::collections::BTreeMap;
 
@@ -126,7 +126,8 @@ fn a_key_touched_twice_ends_the_batch_or_keeps_its_last_state() {
     ));
 }
 
-/// Where batches end, of puts "+", deletes "-", both at once "0", and puts with a lease "l".
+/// Returns the indexes at which batches end. In `log`, "+" is a put, "-" a delete, "0" a revision
+/// without a net effect, and "l" a put with a lease.
 fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
     let mut planner = Planner::new(LIMITS, Arc::default());
     planner.align(Some(Revision(end)), merges_leased);
@@ -155,7 +156,7 @@ fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
 }
 
 #[test]
-fn an_aligned_standby_gets_what_clients_must_see_again_in_its_own_revision() {
+fn aligned_batches_end_at_locks_and_recreated_keys() {
     let nothing: [u64; 0] = [];
     assert_eq!(ends(1, false, &["+a", "+b", "+c"]), [1, 2]);
     assert_eq!(ends(1, false, &["+a", "0b", "+c"]), [1, 2], "no net effect");
@@ -176,7 +177,7 @@ fn an_aligned_standby_gets_what_clients_must_see_again_in_its_own_revision() {
 }
 
 #[test]
-fn a_put_into_a_deleted_range_parts_it() {
+fn put_into_a_deleted_range_splits_it() {
     let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
@@ -199,7 +200,7 @@ fn a_put_into_a_deleted_range_parts_it() {
 }
 
 #[test]
-fn a_kept_value_is_the_one_from_the_same_batch_if_it_has_one() {
+fn ignore_value_uses_an_earlier_put_of_the_same_batch() {
     let mut planner = Planner::new(LIMITS, Arc::default());
     push(
         &mut planner,
@@ -219,7 +220,7 @@ fn a_kept_value_is_the_one_from_the_same_batch_if_it_has_one() {
 }
 
 #[test]
-fn our_own_keys_are_neither_replicated_nor_deleted() {
+fn reserved_keys_are_neither_replicated_nor_deleted() {
     let ours = format!("{}s/checkpoint", reserved::PREFIX);
     let all = KeyRange::from(key("\0"));
     let change = change(2, vec![put(&ours, "x"), put("a", "1")], vec![all.clone()]);
@@ -231,7 +232,7 @@ fn our_own_keys_are_neither_replicated_nor_deleted() {
 }
 
 #[test]
-fn writes_have_the_names_of_the_standby() {
+fn writes_use_the_rewritten_keys() {
     let puts = vec![put("a", "1"), put("b", "2"), kept("c", 7), put("d", "4")];
     let change = change(2, puts, vec![range("a1", "a5"), range("b", "d2")]);
     let scope = scope(&["a", "b", "c"], &[], &["a=y", "b=x"]);
@@ -247,14 +248,14 @@ fn writes_have_the_names_of_the_standby() {
 }
 
 #[test]
-fn a_row_for_the_ledger_alone_keeps_a_value_that_is_not_written_yet() {
+fn ledger_only_row_keeps_a_pending_value() {
     let mut change = change(2, vec![put("a", "1")], vec![]);
     change.put(key("a"), change.puts[&key("a")].meta.into());
     assert!(change.writes(&Scope::all()).eq([Write::Put(put("a", "1"))]));
 }
 
 #[test]
-fn a_change_splits_down_to_single_lines_that_merge_into_it_again() {
+fn change_splits_into_single_items_that_merge_back() {
     let whole = Change {
         leases: (1..=5)
             .map(|id| (LeaseId(id), (id > 3).then_some(10)))
@@ -332,7 +333,7 @@ fn limits_end_a_batch_but_never_split_an_entry() {
 }
 
 #[test]
-fn what_can_never_fit_names_the_flag() {
+fn oversized_revision_error_mentions_max_txn_ops() {
     let limits = BatchLimits {
         batch_ops_max: 1_000,
         txn_ops_max: 3,
@@ -358,7 +359,8 @@ fn what_can_never_fit_names_the_flag() {
 
 type Model = BTreeMap<Bytes, (Bytes, LeaseId)>;
 
-/// Applies writes in the worst order: deletes last, as nothing of a batch may depend on order.
+/// Applies the deletes last, the worst case, because a batch must not depend on the order of its
+/// writes.
 fn apply(model: &mut Model, batch: &Batch) {
     let (puts, deletes): (Vec<_>, Vec<_>) = batch
         .writes()
@@ -384,7 +386,7 @@ fn apply(model: &mut Model, batch: &Batch) {
     }
 }
 
-/// One random entry: a put, a put that keeps the value, or a range delete, over eight keys.
+/// One random entry on eight keys: a put, a put that keeps the value, or a range delete.
 fn step() -> impl Strategy<Value = (u8, u8, u8)> {
     (0_u8..3, 0_u8..8, 0_u8..9)
 }
@@ -420,14 +422,14 @@ fn scopes() -> Vec<Scope> {
     ]
 }
 
-/// The keys of `primary` that the standby should hold.
+/// The keys of `primary` that the standby should contain.
 fn seen(primary: &Model, scope: &Scope) -> Model {
     let named =
         |(key, kept): (&Bytes, &(Bytes, LeaseId))| Some((scope.to_standby(key)?, kept.clone()));
     primary.iter().filter_map(named).collect()
 }
 
-/// Keys that were on the standby before, none of them in its part of the scope.
+/// Keys that already exist on the standby, all outside the scope.
 fn strangers(scope: &Scope) -> Model {
     let ranges = scope.standby_ranges();
     [

@@ -1,4 +1,5 @@
-//! The seam between a source and a replica: at this position of the primary, this changed. Pure.
+//! `Update`, the interface between a source and the replica: a change, and the position in the
+//! primary's history that it leads to. Pure.
 
 use raft::eraftpb::ConfState;
 
@@ -12,27 +13,29 @@ pub struct Update {
     /// The index and the revisions after the change.
     pub position: Position,
     pub change: Change,
-    /// The change is not exactly one revision of the primary: some are left out, or one is split.
+    /// The change is not exactly one revision of the primary: revisions were skipped, or one was
+    /// split.
     pub is_merged: bool,
-    /// The primary's members from here on, if they changed.
+    /// The primary's new membership, if it changed.
     pub members: Option<ConfState>,
-    /// The switch-over for which the primary is frozen here.
+    /// The switchover freeze that is in effect at this position.
     pub frozen: Option<MemberId>,
 }
 
-/// Says how far an update moves the checkpoint.
+/// Determines how an update advances the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateOrigin {
-    /// The next entry of a log; never split. A source without a raft log numbers its updates
-    /// itself, one by one, in term 0.
+    /// The next entry of a log, which is never split. A source without a raft log numbers its
+    /// updates consecutively, in term 0.
     Entry(Term, Fingerprint),
-    /// A revision from a snapshot's history. The standby is whole there; the index stays.
+    /// A revision from a snapshot's history. The standby is consistent afterwards, but the
+    /// checkpoint's index does not change.
     History,
-    /// A part of the way to the position. The standby is between two states after it.
+    /// A part of the difference that leads to the position. The standby is inconsistent afterwards.
     Difference,
-    /// The last part of that way.
+    /// The last part of that difference.
     Installed(Term),
-    /// A fact that the source learned late, such as a TTL. The checkpoint stays.
+    /// Information that the source obtained late, such as a TTL. The checkpoint does not advance.
     Correction,
 }
 
@@ -49,7 +52,7 @@ impl Update {
         }
     }
 
-    /// Removes the first half, and returns it.
+    /// Removes and returns the first half.
     pub(super) fn split_first(&mut self) -> Option<Self> {
         let origin = match self.origin {
             UpdateOrigin::Entry(..) => return None,

@@ -1,4 +1,5 @@
-//! A change as operations on the standby, and its size there. Here the scope is applied. Pure.
+//! Converts a change into operations on the standby and estimates their size. This is where the
+//! scope filters and renames keys. Pure.
 
 use bytes::Bytes;
 
@@ -7,7 +8,7 @@ use crate::etcd::range::KeyRange;
 use crate::pipeline::resolve::{Change, Row, Value};
 use crate::pipeline::scope::Scope;
 
-/// One operation of a transaction, under the standby's names.
+/// One operation of a transaction. Keys have their standby names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     Put(Put),
@@ -38,7 +39,7 @@ impl Write {
         Self::Put(Put { key, value, lease })
     }
 
-    /// Gives a key this lease, or none for 0, and keeps its value.
+    /// Attaches a key to `lease`, or detaches it for lease 0, and keeps its value.
     #[must_use]
     pub fn attach(key: Bytes, lease: LeaseId) -> Self {
         let value = Value::Kept;
@@ -46,15 +47,15 @@ impl Write {
     }
 }
 
-/// An upper bound of a change in a request: its operations, and its record in the ledger but for
-/// users and alarms.
+/// An upper bound for the size of a change in a request: its operations and its ledger record,
+/// excluding users and alarms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
     pub ops: usize,
     pub bytes: usize,
 }
 
-/// Tags, lengths and numbers of an operation, or of a line in the ledger.
+/// The allowance for the tags, lengths and numbers of one operation or ledger item.
 const OVERHEAD_BYTES: usize = 40;
 
 impl Size {
@@ -76,7 +77,7 @@ impl Size {
         .within(scope)
     }
 
-    /// A shared key is written with its copy and a condition.
+    /// In a shared scope, each key is written together with a private copy and a compare.
     fn within(mut self, scope: &Scope) -> Self {
         if scope.is_shared() {
             self.bytes *= 3;
@@ -102,8 +103,8 @@ impl Size {
 }
 
 impl Change {
-    /// The operations in scope, in any order. Keys are written without their leases, which the
-    /// ledger knows.
+    /// The operations for the keys in scope, which may run in any order. Keys are written without
+    /// their leases; the ledger records those.
     pub fn writes(&self, scope: &Scope) -> impl Iterator<Item = Write> {
         let deletes = self.deletes.iter();
         let deletes = deletes.flat_map(|range| scope.ranges_to_standby(range));

@@ -1,9 +1,10 @@
-//! Alarms, and which layers of checks they put before the keyspace.
+//! etcd's apply rules for alarms, and the apply layers that the active alarms put in effect.
 //!
-//! From 3.6 on the layers follow from the set of alarms. Up to 3.5 they also depend on when each
-//! member started: raising an alarm replaces all layers by its own, and clearing one brings the
-//! plain ones back, while a member that starts adds the layers of all alarms to the plain ones.
-//! Only 3.5.36 leaves the checks of permissions in place.
+//! From 3.6, the layers depend only on the set of alarms. Up to 3.5 they also depend on when each
+//! member started: raising an alarm replaces all layers, including auth, with that alarm's layer,
+//! and clearing it restores the default layers even if the other alarm type is still active. A
+//! member that starts adds the layers of all active alarms to the default ones (`restoreAlarms`).
+//! From 3.5.36, raising an alarm keeps the auth layer.
 
 use std::collections::BTreeSet;
 
@@ -15,42 +16,45 @@ use crate::etcd::ids::MemberId;
 use crate::etcd::pb::etcdpb::AlarmRequest;
 use crate::pipeline::freeze;
 
-/// The effect of an entry on an alarm. Alarms are not replayed, they would block the standby.
+/// The effect of an entry on one alarm. Alarms are not replicated, as they would block the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AlarmChange {
     member: MemberId,
-    /// 1 no space, 2 corrupt; etcd stores other numbers, too.
+    /// 1 is NOSPACE and 2 is CORRUPT. etcd also stores other numbers.
     kind: i32,
-    /// False if it clears the alarm.
+    /// False if the entry clears the alarm.
     raises: bool,
 }
 
-/// The layers that a member puts before the keyspace. The one for the quota changes no outcome.
+/// The apply layers that are active on a member.
+///
+/// etcd's quota layer is omitted because it never changes an effect: it applies the request in
+/// full, and only then returns "database space exceeded" and proposes a NOSPACE alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layers {
     /// Permissions are checked.
     pub auth: bool,
-    /// Nothing that takes space is let through.
+    /// NOSPACE: requests that need space are rejected.
     pub capped: bool,
-    /// Nothing that touches the keyspace or leases is let through.
+    /// CORRUPT: requests for keys, lease grants and revokes, and compactions are rejected.
     pub corrupt: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarms {
     pub raised: BTreeSet<(MemberId, i32)>,
-    /// The layers of a member up to 3.5 that was up at the last change of them and since; None if
-    /// that change is not known.
+    /// Up to 3.5, the layers of a member that has been running since before the last change of
+    /// layers. `None` if that change is unknown.
     pub online: Option<Layers>,
-    /// Since that change a member was seen to start.
+    /// Whether any member has started since that change.
     pub restarts_seen: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidates {
-    /// The first is the reference, if one can be told.
+    /// The first element is the reference, if one can be determined.
     pub(super) layers: Vec<Layers>,
-    /// True if most members have the first.
+    /// True if a majority of members has the first element.
     pub(super) is_decidable: bool,
 }
 
@@ -61,7 +65,7 @@ impl Layers {
         corrupt: false,
     };
 
-    /// The one layer of a type of alarm.
+    /// Only the layer of this alarm type, without auth.
     fn alone(kind: i32) -> Self {
         Self {
             auth: false,
@@ -82,38 +86,39 @@ impl Default for Alarms {
 }
 
 impl Alarms {
-    /// The raised alarms, each with the member it was raised for and its type: 1 no space, 2
-    /// corrupt.
+    /// The active alarms, as member id and type (1 is NOSPACE, 2 is CORRUPT).
     pub fn raised(&self) -> impl ExactSizeIterator<Item = (MemberId, i32)> {
         self.raised.iter().copied()
     }
 
-    /// The member of a planned switch-over for which both of its alarms are raised.
+    /// The member id of a switchover's freeze, if both of its alarms are active.
     #[must_use]
     pub fn frozen_by(&self) -> Option<MemberId> {
         let mut members = self.raised.iter().map(|(member, _)| *member);
         members.find(|member| self.is_frozen_by(*member))
     }
 
-    /// True if this is such a member; there are several if two begin a switch-over at once.
+    /// True if `member` is the id of an active freeze. Concurrent switchovers can cause several.
     #[must_use]
     pub fn is_frozen_by(&self, member: MemberId) -> bool {
         let is_raised = |kind| self.raised.contains(&(member, kind));
         freeze::is_member(member) && is_raised(NO_SPACE) && is_raised(CORRUPT)
     }
 
-    /// Adds an alarm that was raised before the state was taken.
+    /// Adds an alarm that was raised before the restored position. The members' layers are then
+    /// unknown.
     pub(super) fn restore(&mut self, member: MemberId, kind: i32) {
         self.raised.insert((member, kind));
         self.online = None;
     }
 
-    /// A member started: up to 3.5 it has the layers that follow from the set.
+    /// Records a member's start. Up to 3.5, that member now derives its layers from the set of
+    /// alarms.
     pub(super) fn member_started(&mut self) {
         self.restarts_seen = true;
     }
 
-    /// The layers that members may have now.
+    /// The layers that members may currently have.
     pub(super) fn candidates(&self, rules: &Rules) -> Candidates {
         let by_set = self.layers_by_set();
         if rules.alarms_keep_layers {
@@ -154,10 +159,12 @@ impl Alarms {
         self.raised.iter().any(|(_, raised)| *raised == kind)
     }
 
-    /// The effect of a request on the set, or why it has none.
+    /// Decides the effect of an Alarm request. ACTIVATE adds a pair of member id and type, and
+    /// DEACTIVATE removes exactly that pair; there is no wildcard. In 3.4, type NONE with member 0
+    /// makes an empty bbolt key, which crashes the member.
     ///
     /// # Source
-    /// etcd `server/etcdserver/apply.go`, `Alarm`, 3.4 and 3.5; `apply/uber_applier.go`, 3.6 on.
+    /// etcd `server/etcdserver/apply.go`, `Alarm`, 3.4 and 3.5; `apply/uber_applier.go`, from 3.6.
     pub(super) fn decide(
         &self,
         rules: &Rules,
@@ -208,7 +215,8 @@ impl Alarms {
         if was_raised == is_raised || ![NO_SPACE, CORRUPT].contains(&kind) {
             return;
         }
-        // The first of a type or the last: every member sets its layers anew.
+        // Every member resets its layers when the first alarm of a type is raised or the last one
+        // is cleared.
         self.online = Some(if is_raised {
             Layers::alone(kind)
         } else {
@@ -220,7 +228,7 @@ impl Alarms {
 
 const GET: i32 = 0;
 const ACTIVATE: i32 = 1;
-/// The action of a request that clears an alarm.
+/// `AlarmRequest.action` DEACTIVATE.
 pub const CLEAR: i32 = 2;
 
 const NONE: i32 = 0;

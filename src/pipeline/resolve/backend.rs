@@ -1,4 +1,5 @@
-//! Decides the effect of each kind of entry that has passed all layers, without applying it yet.
+//! Dispatches a request that has passed the apply layers to the rules for its kind, like etcd's
+//! `applierV3backend`. Decides the effect without applying it. Also contains the compaction rules.
 
 use super::class::{Class, READ_ONLY};
 use super::digest::Values;
@@ -11,7 +12,7 @@ use super::txn::{self, Applier, Step};
 use super::{auth, lease};
 use crate::etcd::ids::{LeaseId, Revision};
 
-/// Decides the effect of a request on `state`, as a member of this view applies it.
+/// Decides the effect of a request on `state`, for a member with the given view.
 pub(super) fn decide(
     state: &PrimaryState,
     rules: &Rules,
@@ -39,6 +40,15 @@ pub(super) fn decide(
     }
 }
 
+/// etcd accepts a compaction only above the compact revision and not above the current revision.
+/// The compact revision starts at -1, so the first compaction may be at 0.
+///
+/// If `revision` deleted and re-put a key, affected versions keep the tombstone and drop the live
+/// record from disk (etcd issue 22376). Members then crash on reading the key, or lose it when they
+/// restart. The log no longer describes the primary's state, so the stream halts.
+///
+/// # Source
+/// etcd `server/mvcc/kvstore.go`, `updateCompactRev`; `server/mvcc/key_index.go`, `doCompact`.
 fn compact(state: &PrimaryState, rules: &Rules, revision: Revision) -> Result<Effect, NoEffect> {
     if revision <= state.position.compact_revision {
         return Err(Because("compacted already"));

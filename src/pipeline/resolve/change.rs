@@ -1,7 +1,8 @@
-//! The one kind of change: these keys, leases and users are now so. Pure.
+//! `Change`, the form in which all sources, batches and the ledger describe changes to keys,
+//! leases, users and alarms. Pure.
 //!
-//! A change names the new state, not the request that led to it. So applying one twice, or to a
-//! state that is ahead of it, does no harm as long as all later ones follow.
+//! A change contains the new state, not the request that caused it. Applying it twice, or to a
+//! state that is already ahead, is therefore harmless as long as all later changes are applied too.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +15,19 @@ use crate::etcd::ids::{LeaseId, Revision};
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 
-/// Keys have the primary's names, in scope or not. Applied in the order of the fields.
+/// Keys have their primary names, whether in scope or not. The fields are applied in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Change {
-    /// For a standby no put may lie in one of these ranges: etcd refuses such a transaction.
+    /// A change that is written to a standby must have no put inside these ranges, because etcd
+    /// rejects such a transaction.
     pub deletes: RangeSet,
-    /// The TTL in seconds, or None for a lease that has ended. Its keys are in `deletes` then.
+    /// The TTL in seconds, or `None` for a revoked lease, whose keys are then in `deletes`.
     pub leases: BTreeMap<LeaseId, Option<i64>>,
     pub puts: BTreeMap<Bytes, Row>,
-    /// Keys that a revision deleted and put again: see [`PrimaryState::reputs`].
+    /// Keys that were deleted and put again in one revision: see [`PrimaryState::reputs`].
     pub reputs: Vec<(Revision, Bytes)>,
     pub auth: Option<AuthChange>,
-    /// All alarms, if any changed.
+    /// The complete set of alarms, if it changed.
     pub alarms: Option<Alarms>,
 }
 
@@ -33,14 +35,15 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     pub meta: KeyMeta,
-    /// None if only the ledger is written: the standby has this value already, or must not have it.
+    /// `None` to update only the ledger, because the standby already has the value or must not get
+    /// it.
     pub value: Option<Value>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Value {
     Given(Bytes),
-    /// The key is written with its previous value (`ignore_value`).
+    /// The put keeps the key's previous value (`ignore_value`).
     Kept,
 }
 
@@ -68,7 +71,7 @@ impl Change {
         }
     }
 
-    /// These leases exist, with these TTLs in seconds.
+    /// A change that creates or updates these leases, with TTLs in seconds.
     #[must_use]
     pub fn granting(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> Self {
         let leases = leases.into_iter().map(|(id, ttl)| (id, Some(ttl)));
@@ -88,7 +91,7 @@ impl Change {
         !self.puts.is_empty() || !self.deletes.is_empty()
     }
 
-    /// True if the standby's auth store must follow.
+    /// True if the standby's auth store must be updated.
     #[must_use]
     pub fn has_users(&self) -> bool {
         self.auth.as_ref().is_some_and(|auth| auth.count() > 0)
@@ -124,7 +127,8 @@ impl Change {
         self.deletes.insert(range);
     }
 
-    /// Adds a later change. Only the last state of each key, lease and user remains.
+    /// Merges a later change into this one, keeping only the last state of each key, lease and
+    /// user.
     pub fn merge(&mut self, later: &Self) {
         for range in later.deletes.iter() {
             self.delete(range.clone());
@@ -142,7 +146,7 @@ impl Change {
         }
     }
 
-    /// Removes the half that is applied last, and returns it. None if there is only one line.
+    /// Removes and returns the half that is applied last. Returns `None` if there is only one item.
     pub fn split_off(&mut self) -> Option<Self> {
         let mut kept = self.lines() / 2;
         if kept == 0 {
@@ -165,7 +169,7 @@ impl Change {
         Some(second)
     }
 
-    /// Splits it until each part fits, or is a single line.
+    /// Splits the change until each part fits or is a single item.
     #[must_use]
     pub fn split_until(mut self, fits: &impl Fn(&Self) -> bool) -> Vec<Self> {
         if !fits(&self)
@@ -184,7 +188,7 @@ impl Change {
     }
 }
 
-/// Leaves the first `kept` items, counts them off, and returns the others.
+/// Keeps the first `kept` items, subtracts their number from `kept`, and returns the rest.
 pub(super) fn tail<T, C>(items: &mut C, kept: &mut usize) -> C
 where
     C: Default + IntoIterator<Item = T> + Extend<T>,
@@ -199,7 +203,7 @@ where
 }
 
 impl PrimaryState {
-    /// The position stays.
+    /// Does not change the position.
     pub fn apply(&mut self, change: &Change) {
         for range in change.deletes.iter() {
             self.remove_keys(range);
@@ -225,12 +229,13 @@ impl PrimaryState {
         }
     }
 
-    /// Forgets the reputs that are compacted. Call it after the last [`PrimaryState::apply`].
+    /// Drops the re-put records that are already compacted. Call it after the last
+    /// [`PrimaryState::apply`].
     pub fn applied_all(&mut self) {
         self.compact(self.position.compact_revision);
     }
 
-    /// Its users, roles, alarms and reputs.
+    /// The state's users, roles, alarms and re-put records, as a change.
     #[must_use]
     pub fn without_keys_and_leases(&self) -> Change {
         let reputs = self.reputs().flat_map(|(revision, keys)| {
@@ -247,8 +252,8 @@ impl PrimaryState {
         }
     }
 
-    /// The fewest ranges that hold these keys, which are ascending, and no other live key. They
-    /// keep the request small that deletes many neighbours.
+    /// The fewest ranges that cover `keys`, which must be ascending, and no other live key. This
+    /// keeps the request small when many adjacent keys are deleted.
     pub fn ranges_of<'a>(&'a self, keys: impl Iterator<Item = &'a [u8]>) -> RangeSet {
         let single = |key| KeyRange::single(&Bytes::copy_from_slice(key));
         let (mut keys, mut ranges) = (keys.peekable(), RangeSet::default());

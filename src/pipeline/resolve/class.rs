@@ -1,10 +1,11 @@
-//! Classifies ops for the resolver: the one place that names every kind.
+//! Groups decoded operations into the request classes that the apply rules distinguish. This is the
+//! only place in the resolver that lists every kind of operation.
 
 use super::auth::AdminRequest;
 use crate::etcd::pb::etcdpb;
 use crate::pipeline::entry::Op;
 
-/// A request, classified by the checks that it passes and the state that it changes.
+/// A request, classified by the checks that it must pass and the state that it changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Class<'a> {
     Put(&'a etcdpb::PutRequest),
@@ -15,13 +16,12 @@ pub(super) enum Class<'a> {
     LeaseRevoke(&'a etcdpb::LeaseRevokeRequest),
     LeaseCheckpoint(&'a etcdpb::LeaseCheckpointRequest),
     Alarm(&'a etcdpb::AlarmRequest),
-    /// Changes users, roles or whether they matter.
+    /// Changes users or roles, or enables or disables auth.
     Admin(AdminRequest<'a>),
-    /// Reads keys.
     Range,
-    /// A member tells its name, as each does when it starts.
+    /// A member publishes its attributes, which it does whenever it starts.
     MemberStarted,
-    /// Nothing of the primary's state is touched, for this reason.
+    /// Has no effect on the primary state, for the given reason.
     Nothing(&'static str),
 }
 

@@ -1,4 +1,4 @@
-//! Whether a compare of a Txn holds, against the state before the entry.
+//! etcd's rules for the compares of a Txn, which are evaluated against the state before the entry.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -12,16 +12,16 @@ use crate::etcd::pb::etcdpb::Compare;
 use crate::etcd::pb::etcdpb::compare::TargetUnion;
 use crate::etcd::range::KeyRange;
 
-/// The result of a compare, or of several together, as far as it is known.
+/// The result of one compare or of a list of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Holds,
     Fails,
-    /// That depends on the values of these keys.
+    /// The result depends on the values of these keys.
     Needs(BTreeSet<Bytes>),
 }
 
-/// Decides all `compares` together; all must hold, none at all hold.
+/// A list of compares succeeds if all of them do. An empty list succeeds.
 ///
 /// # Source
 /// etcd `server/etcdserver/apply.go`, `applyCompare` and `compareKV`, 3.4 to 3.7.
@@ -45,6 +45,9 @@ pub(super) fn decide_all(
     })
 }
 
+/// A compare on a range must be true for every key in it. If no key matches, a VALUE compare fails
+/// whatever its operator, even NOT_EQUAL, and other targets are compared once with zero. Values are
+/// ordered bytewise. An unknown target compares as equal.
 fn decide(
     state: &PrimaryState,
     values: &Values,
@@ -74,7 +77,7 @@ fn decide(
             Target::Value(_, digest) if digest == meta.digest => {
                 matches(compare.result, Ordering::Equal)
             }
-            // The values differ. Which is greater matters only to these two.
+            // The values differ. Only these two operators need to know which one is greater.
             Target::Value(operand, _) if [GREATER, LESS].contains(&compare.result) => {
                 match fetched(state, values, key, meta)? {
                     Some(value) => matches(compare.result, value.as_ref().cmp(operand)),
@@ -99,7 +102,7 @@ fn decide(
     })
 }
 
-/// The key's value, if it was fetched.
+/// The key's value, if it was fetched. Fails if it does not match the primary's digest.
 fn fetched<'v>(
     state: &PrimaryState,
     values: &'v Values,
@@ -115,11 +118,11 @@ fn fetched<'v>(
     }
 }
 
-/// The field that a compare reads, with its operand; an operand of another target counts as none,
-/// which is zero or no bytes.
+/// The field that a compare reads, with its operand. If the operand is missing or belongs to
+/// another target, etcd uses zero or the empty value.
 #[derive(Clone, Copy)]
 enum Target<'a> {
-    /// A field of the key, which is 0 for a missing key, and the operand.
+    /// The accessor of a numeric field, which is 0 for a missing key, and the operand.
     Number(fn(&KeyMeta) -> i64, i64),
     Value(&'a [u8], Digest),
     Unknown,
@@ -145,7 +148,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whether `operator` is satisfied by `order`; an unknown operator always is.
+/// Whether `order` satisfies `operator`. etcd treats an unknown operator as true.
 fn matches(operator: i32, order: Ordering) -> bool {
     match operator {
         EQUAL => order.is_eq(),

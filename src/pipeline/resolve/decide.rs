@@ -1,4 +1,8 @@
-//! The effect of an entry, over all the ways in which members of the primary may apply it.
+//! Decides the effect of an entry under every way in which the primary's members may have applied
+//! it, and fails if the results differ without a known majority.
+//!
+//! Members can differ in their etcd version, in their active alarm layers, in whether they proposed
+//! the entry, and in whether they read a stale user record.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +20,14 @@ use super::txn::Applier;
 use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::pipeline::entry::Entry;
 
-/// The decision of the majority of members, and whether others may decide differently.
+/// The decision of the majority of members, and whether other members may have decided differently.
 #[derive(Debug)]
 pub(super) struct Decided {
     pub(super) decision: Decision,
     pub(super) disagreement: Option<Disagreement>,
 }
 
-/// Decides an entry as all releases do that may have applied it.
+/// Decides an entry under every candidate version. Fails if the versions disagree.
 pub(super) fn decide(
     state: &PrimaryState,
     values: &Values,
@@ -55,9 +59,9 @@ pub(super) fn decide(
     decided
 }
 
-/// True if patch releases of one minor release may do different things: they differ in permissions,
-/// in the requests refused when space is out, in compactions, and in whether their fields are
-/// known.
+/// True if patches of the same minor version may apply the entry differently. Patches differ in
+/// permission checks, in the requests that alarms reject, in compaction, and in whether all their
+/// request fields are known.
 fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
     let request = Class::of(&entry.op);
     let is_special = matches!(
@@ -71,8 +75,8 @@ fn is_about_patches(state: &PrimaryState, entry: &Entry) -> bool {
 }
 
 impl PrimaryState {
-    /// True if the entry changes users, and members may have let any user do that: up to 3.5 an
-    /// alarm takes their checks away.
+    /// True if the entry is an auth change that members may have accepted from any user. Up to 3.5,
+    /// raising an alarm removes the auth layer.
     pub(in crate::pipeline) fn is_unchecked(&self, entry: &Entry) -> bool {
         let candidates = self.alarms.candidates(&self.settings.rules);
         self.auth.is_enabled()
@@ -81,7 +85,7 @@ impl PrimaryState {
     }
 }
 
-/// Decides an entry by the rules of one release.
+/// Decides an entry under the rules of one version.
 pub(super) fn decide_by_rules(
     state: &PrimaryState,
     rules: &Rules,
@@ -103,7 +107,8 @@ pub(super) fn decide_by_rules(
     };
     let decision = decide_one(way(views.reference, *reference, None), values, entry)?;
 
-    // Each other way that members may take, and the halt if it may be that of the majority.
+    // The other ways in which members may apply the entry, each with the error to return if it
+    // could be the majority's.
     let by_layers = others.iter().map(|layers| {
         let halt = (!candidates.is_decidable).then_some(LAYERS_UNKNOWN);
         (
@@ -145,7 +150,8 @@ pub(super) fn decide_by_rules(
     })
 }
 
-/// Whether the requester has role root in another record that members may see.
+/// If members may read a stale record of the requesting user, returns whether that record has the
+/// root role.
 fn former_root(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option<bool> {
     let name = &entry.header.username;
     let is_seen = rules.former_records_seen && state.former.may_be_seen(name);
@@ -172,8 +178,8 @@ fn decide_one(way: Guard<'_>, values: &Values, entry: &Entry) -> Result<Decision
     }
 }
 
-/// True for a request that sets a name or a password. All others only look for names, and nothing
-/// has one that is not text.
+/// True for a request that stores a name or a password. Other requests only look up names, and no
+/// stored name is invalid UTF-8.
 fn sets_text(request: Class<'_>) -> bool {
     matches!(
         request,
@@ -183,14 +189,18 @@ fn sets_text(request: Class<'_>) -> bool {
     )
 }
 
-/// Whose views of an entry count.
+/// The member views (proposer or not) under which an entry must be evaluated.
 struct Views {
     reference: Applier,
     other: Option<Applier>,
-    /// True if most voters have the reference view.
+    /// True if a majority of voters has the reference view.
     is_decidable: bool,
 }
 
+/// Up to 3.6, only the proposing member checks the top-level Ranges of a Txn; the others drop them
+/// (`applyEntryNormal`). If such a Range fails its revision or permission check, the proposer
+/// rejects the Txn and all other members apply it, so the primary itself diverges. In 3.7 every
+/// member checks them.
 fn views(state: &PrimaryState, rules: &Rules, request: Class<'_>) -> Views {
     let is_stripped = rules.others_drop_ranges && has_top_level_range(request);
     if !is_stripped {
@@ -207,7 +217,8 @@ fn views(state: &PrimaryState, rules: &Rules, request: Class<'_>) -> Views {
     Views {
         reference,
         other: Some(other),
-        // One voter is the proposer, of three or more most are not, of two neither is most.
+        // A single voter is the proposer. Of three or more, the majority is not. Two have no
+        // majority.
         is_decidable: state.settings.voters == 1 || state.settings.voters > 2,
     }
 }

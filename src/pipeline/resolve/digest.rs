@@ -1,4 +1,5 @@
-//! Stands in for values that are not kept: equal digests mean equal values. Pure.
+//! Keyed digests, which replace values in the primary state: equal digests mean equal values. Also
+//! contains `Values`, the real values that are fetched for an ordering compare. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,12 +7,12 @@ use std::fmt;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_128_with_secret, xxh3_128_with_seed};
 
-/// 128 bits of a value under one [`DigestKey`].
+/// A 128-bit digest of a value under one [`DigestKey`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Digest([u8; 16]);
 
 impl Digest {
-    /// As 16 bytes, for a record that outlives the process.
+    /// The form that is stored in the ledger.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
         self.0
@@ -29,7 +30,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Makes digests that cannot be made to collide without knowing the secret.
+/// A secret key, without which a client cannot construct values with colliding digests.
 #[derive(Clone)]
 pub struct DigestKey {
     random: [u8; 32],
@@ -37,8 +38,8 @@ pub struct DigestKey {
 }
 
 impl DigestKey {
-    /// A key from random bytes. Digests are comparable only under the same bytes, so the ledger,
-    /// which stores digests, has these too.
+    /// Derives a key from random bytes. Digests are only comparable under the same bytes, so the
+    /// ledger stores the bytes along with the digests.
     #[must_use]
     pub fn new(random: &[u8; 32]) -> Self {
         let mut secret = [0; SECRET_BYTES];
@@ -51,7 +52,7 @@ impl DigestKey {
         }
     }
 
-    /// The bytes that it was made of.
+    /// The bytes from which the key was derived.
     #[must_use]
     pub fn random(&self) -> &[u8; 32] {
         &self.random
@@ -71,30 +72,30 @@ impl fmt::Debug for DigestKey {
 
 const SECRET_BYTES: usize = 192;
 
-/// Values fetched from the standby because an entry compares by order.
+/// Values fetched from the standby for an entry that compares values by order.
 #[derive(Clone, Default)]
 pub struct Values {
     values: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl Values {
-    /// Notes the standby's value of `key`; None if it has no such key.
+    /// Records the standby's value of `key`, or `None` if the key does not exist there.
     pub fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
         self.values.insert(key, value);
     }
 
-    /// True if the standby's value of `key`, or its absence, was noted.
+    /// True if the value or the absence of `key` has been recorded.
     #[must_use]
     pub fn knows(&self, key: &[u8]) -> bool {
         self.values.contains_key(key)
     }
 
-    /// The keys noted, ascending.
+    /// The recorded keys, in ascending order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.values.keys()
     }
 
-    /// The value noted for `key`: None if nothing was noted.
+    /// The outer `None` means that `key` has not been fetched.
     pub(super) fn of(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         self.values.get(key).map(Option::as_ref)
     }

@@ -1,9 +1,10 @@
-//! Settles an entry that one release applies and another refuses, by the primary's history. Pure.
+//! Uses the primary's MVCC history to resolve an entry that one candidate version applies and
+//! another rejects. `Resolver::ask_primary` drives it. Pure.
 //!
-//! If the primary's next revision lacks the entry's write, the entry was refused. If it has the
-//! write, a later entry may have made it, such as a client's second attempt. So the later entries
-//! are tried as if this one had been refused, until one of them is seen to be the maker, or would
-//! have made another revision.
+//! If the primary's next revision does not contain the entry's write, the entry was rejected. If it
+//! does, a later entry, such as a client's retry, may have made that write. The later entries are
+//! therefore evaluated as if this one had been rejected, until one of them is shown to have created
+//! the revision, or would have created a different one.
 
 use bytes::Bytes;
 
@@ -13,29 +14,30 @@ use super::{Change, PrimaryState, Resolution, ResolveError, Rules, Values};
 use crate::etcd::ids::RaftIndex;
 use crate::pipeline::entry::Entry;
 
-/// The primary's answer about a write.
+/// The result of looking up a write on the primary.
 #[derive(Clone, Debug)]
 pub struct Evidence {
     pub write: Change,
-    /// At the state's next revision the keys of the write are as it leaves them.
+    /// Whether the write's keys, at the state's next revision, are as the write would leave them.
     pub is_there: bool,
-    /// The entry that made that revision is not after this one.
+    /// An upper bound for the index of the entry that created that revision.
     pub committed: RaftIndex,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum Settled {
-    /// The primary did as these rules say.
+    /// The primary applied the entry according to these rules.
     By(Rules),
     NeedsEvidence(Box<Change>),
     NeedsValues(Vec<Bytes>),
     NeedsEntries,
-    /// The history cannot tell.
+    /// The history is inconclusive.
     Never,
 }
 
 impl PrimaryState {
-    /// `later` has None for an entry that may change the rules.
+    /// Determines which rules the primary applied to `entry`. `later` yields the following entries,
+    /// with `None` for one that may change the rules.
     pub fn settle(
         &self,
         entry: &Entry,
@@ -49,7 +51,7 @@ impl PrimaryState {
             .map_or_else(|open| open, Settled::By)
     }
 
-    /// Resolves one entry by these rules alone.
+    /// Resolves one entry under these rules, ignoring the other candidate versions.
     pub fn resolve_by(
         &mut self,
         rules: Rules,
@@ -61,7 +63,7 @@ impl PrimaryState {
         })
     }
 
-    /// True if `write` does all that `part` does.
+    /// True if `write` includes every put and delete of `part`.
     fn covers(&self, write: &Change, part: &Change) -> bool {
         let mut deleted = part.deletes.iter().flat_map(|range| self.keys_in(range));
         let meta = |key| write.puts.get::<Bytes>(key).map(|row| row.meta);
@@ -78,7 +80,7 @@ struct Trial<'a> {
     evidence: &'a [Evidence],
 }
 
-/// An entry's effect under some releases, and its refusal by others; at least one of the two.
+/// An entry's effect under some versions, and its rejection under others. At least one is set.
 #[derive(Default)]
 struct Ways {
     effect: Option<(Rules, Effect)>,
@@ -102,6 +104,8 @@ impl Trial<'_> {
         Ok(if is_maker { applies } else { refuses })
     }
 
+    /// True if `entry`, rather than a later entry, created the revision in which its write was
+    /// found.
     fn is_maker(
         &self,
         state: &PrimaryState,
@@ -109,7 +113,7 @@ impl Trial<'_> {
         found: &Evidence,
         mut later: impl Iterator<Item = Option<Entry>>,
     ) -> Result<bool, Settled> {
-        // Made only if an entry between changes leases, users or alarms.
+        // The state is only cloned if an intervening entry changes leases, users or alarms.
         let mut copy: Option<PrimaryState> = None;
         for _ in entry.index.0..found.committed.0 {
             let next = later
@@ -128,8 +132,8 @@ impl Trial<'_> {
                 (Some(rival), _)
                     if refused.covers(rival, &found.write) && self.evidence(rival)?.is_there =>
                 {
-                    // Unless the revision has more than our entry would have written, either made
-                    // it.
+                    // Unless the revision contains more than `entry` would have written, either
+                    // entry may have created it.
                     return match refused.covers(&found.write, rival) {
                         true => Err(Settled::Never),
                         false => Ok(false),
@@ -157,7 +161,7 @@ impl Trial<'_> {
             .chain([state.settings.rules])
         {
             let decided = decide_by_rules(state, &rules, self.values, entry);
-            // The caller halts with the reason for which it asked.
+            // The caller halts with its original error.
             match decided.map_err(|_| Settled::Never)?.decision {
                 Decision::Nothing(_) => ways.refusal = Some(rules),
                 Decision::Effect(effect)
@@ -175,7 +179,7 @@ impl Trial<'_> {
     }
 }
 
-/// The same request of the same user in the same state is refused again.
+/// True for the same request with the same credentials, which the same state rejects again.
 fn is_repeat(one: &Entry, other: &Entry) -> bool {
     let (ours, theirs) = (&one.header, &other.header);
     one.op == other.op

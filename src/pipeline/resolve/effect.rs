@@ -1,4 +1,5 @@
-//! The effect of an entry, decided before anything changes, and how it is applied to the state.
+//! The decided effect of an entry, and how it is applied to the primary state. Deciding is separate
+//! from applying so that the results of several members or versions can be compared first.
 
 use std::collections::BTreeSet;
 
@@ -19,32 +20,33 @@ use crate::etcd::range::KeyRange;
     reason = "one for each entry, and none is kept"
 )]
 pub(super) enum Decision {
-    /// It does nothing, for this reason.
+    /// The entry has no effect, for the given reason.
     Nothing(&'static str),
     Effect(Effect),
-    /// That depends on the values of these keys.
+    /// The result depends on the values of these keys.
     Needs(BTreeSet<Bytes>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Effect {
-    /// Writes keys, as one revision.
+    /// Writes keys in one revision.
     Write(Change),
     Compact(Revision),
-    /// Makes a lease with a TTL in seconds.
+    /// Creates a lease with a TTL in seconds.
     Grant(LeaseId, i64),
-    /// Ends a lease and deletes its keys.
+    /// Removes a lease and deletes its keys, if it has any.
     Revoke(LeaseId, Option<Change>),
-    /// Notes the remaining TTLs of leases in seconds, which only a new leader of the primary uses.
+    /// A LeaseCheckpoint: the remaining TTLs in seconds, which only a new leader of the primary
+    /// uses.
     Remaining(Vec<(LeaseId, i64)>),
     Auth(AuthChange),
     Alarm(AlarmChange),
-    /// Says that a member started, which matters for alarms only.
+    /// A member started. This only affects its alarm layers.
     MemberStarted,
 }
 
 impl Decision {
-    /// True if both lead to the same state.
+    /// True if both decisions lead to the same state.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Nothing(_), Self::Nothing(_)) => true,
@@ -52,7 +54,7 @@ impl Decision {
         }
     }
 
-    /// The keys that are written or deleted.
+    /// The keys that are put or deleted.
     pub(super) fn touched(&self) -> Vec<KeyRange> {
         let Self::Effect(effect) = self else {
             return Vec::new();
@@ -65,7 +67,7 @@ impl Decision {
 }
 
 impl Effect {
-    /// The change of keys, if it makes a revision.
+    /// The change of keys, if the effect creates a revision.
     pub(super) fn write(&self) -> Option<&Change> {
         let (Self::Write(write) | Self::Revoke(_, Some(write))) = self else {
             return None;
@@ -73,13 +75,13 @@ impl Effect {
         Some(write)
     }
 
-    /// Applies the effect to the state, and returns the change.
     pub(super) fn apply(self, state: &mut PrimaryState) -> (EntryOutcome, Change) {
         match &self {
             Self::Auth(update) if !update.users.is_empty() => {
                 state.former.note_users(&state.auth, &update.users);
             }
-            // These write nothing that a member must.
+            // These do not necessarily write to a member's backend, so they do not advance its
+            // batch.
             Self::Remaining(_) | Self::MemberStarted => {}
             Self::Write(_)
             | Self::Compact(_)
@@ -107,7 +109,7 @@ impl Effect {
                 outcome = EntryOutcome::None("only the remaining time of leases");
             }
             Self::Auth(auth) => {
-                // `state.apply` would reset the former records, too.
+                // `state.apply` would also reset the tracking of stale user records.
                 state.auth.apply(&auth);
                 change.auth = Some(auth);
                 return (outcome, change);

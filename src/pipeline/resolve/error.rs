@@ -1,4 +1,5 @@
-//! The errors for entries that the resolver cannot decide.
+//! The errors for entries that the resolver cannot decide, and `NoEffect`, the early exit of the
+//! apply rules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +10,8 @@ use crate::etcd::ids::{RaftIndex, Revision};
 use crate::etcd::version::Version;
 use crate::text::{Command, Escape as _, Message, ToMessage, message};
 
-/// An entry whose effect is not certain. Always a halt, and the state is as before the entry.
+/// An entry whose effect is uncertain. Always halts the stream; the state is left as it was before
+/// the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub struct ResolveError {
@@ -19,7 +21,7 @@ pub struct ResolveError {
 }
 
 impl ResolveError {
-    /// True if it is not known which release applied the entry.
+    /// True if the cause is that the etcd version that applied the entry is unknown.
     #[must_use]
     pub fn is_about_releases(&self) -> bool {
         matches!(self.problem, ResolveProblem::ReleasesDiffer { .. })
@@ -48,25 +50,25 @@ impl ToMessage for ResolveError {
 pub enum ResolveProblem {
     #[error("entry {expected} comes next; start the stream again from its checkpoint")]
     OutOfOrder { expected: RaftIndex },
-    /// An entry on which the primary's own members crash.
+    /// The primary's own members crash when they apply the entry.
     #[error(
         "{0}: the primary's members crash on this entry; \
          repair the primary first, then install a snapshot of it"
     )]
     Poison(&'static str),
-    /// An entry that not all members of the primary apply alike, without a known majority.
+    /// Members apply the entry differently, and the majority's result is unknown.
     #[error(
         "{0}, so members of the primary apply this entry differently, and which way most of them \
          take is not known; compare the members, then install a snapshot of the one that is right"
     )]
     MembersDisagree(&'static str),
-    /// An entry that releases apply differently which may have applied it.
+    /// Two candidate versions apply the entry differently.
     #[error("{}", releases_differ(*.one, *.other))]
     ReleasesDiffer { one: Version, other: Version },
-    /// An entry whose effect depends on something that is not in the log.
+    /// The effect depends on something that is not in the log.
     #[error("{0}; install a snapshot taken after the entry")]
     Undecided(&'static str),
-    /// A compaction that destroys live keys on disk in the primary.
+    /// The compaction destroys live keys on the primary's disks.
     #[error(
         "the compaction at revision {revision} loses live keys in the primary, since that revision \
          deleted them and put them again ({keys} keys, the first is {first}; etcd issue 22376); \
@@ -77,7 +79,7 @@ pub enum ResolveProblem {
         keys: usize,
         first: ShownKey,
     },
-    /// A fetched value is not the one that the primary holds.
+    /// A value fetched from the standby does not match the digest of the primary's value.
     #[error(
         "the standby's value of {key} is not the primary's: something else writes to the standby; \
          stop it, run a check, then install a snapshot"
@@ -87,14 +89,15 @@ pub enum ResolveProblem {
     Overflow(&'static str),
 }
 
-/// Ends the deciding of a request before it has an effect.
+/// Why the evaluation of a request ended without an effect.
 #[derive(Debug)]
 pub(super) enum NoEffect {
-    /// The primary refuses the request or has nothing to do. The reason is a fixed phrase.
+    /// The primary rejects the request, or it is a no-op. The reason is one of a fixed set of
+    /// phrases.
     Because(&'static str),
     /// The effect depends on the values of these keys.
     Needs(BTreeSet<Bytes>),
-    /// The effect is not certain, and the stream halts.
+    /// The effect is uncertain, and the stream halts.
     Problem(ResolveProblem),
 }
 
@@ -117,7 +120,7 @@ fn releases_differ(one: Version, other: Version) -> String {
     )
 }
 
-/// A key in a message: escaped, and cut when long.
+/// Formats a key for a message: escaped, and truncated if long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownKey(pub Bytes);
 

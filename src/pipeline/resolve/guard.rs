@@ -1,4 +1,5 @@
-//! The layers of checks between an entry and the keyspace: auth, alarms.
+//! etcd's apply layers: the auth and alarm checks that a request must pass before it is executed. A
+//! request that fails any of them has no effect at all.
 //!
 //! # Source
 //! etcd `server/etcdserver/apply_auth.go`, `apply.go`, `corrupt.go`, `quota.go`, 3.4 to 3.7.
@@ -19,19 +20,20 @@ use crate::pipeline::entry::Header;
 
 type Checked = Result<(), NoEffect>;
 
-/// One way through the layers.
+/// The checks as one particular member performs them.
 pub(super) struct Guard<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
     pub(super) rules: &'a Rules,
     pub(super) layers: Layers,
     pub(super) view: Applier,
-    /// Whether the requester has role root, if members see an older record.
+    /// Overrides whether the user has the root role, for a member that reads a stale user record.
     pub(super) root: Option<bool>,
 }
 
 impl Guard<'_> {
-    /// Whether a request with these credentials gets through to the keyspace or the auth store.
+    /// Runs the checks in etcd's order: the admin check for auth changes, the CORRUPT layer, the
+    /// NOSPACE layer, and then the permissions for keys.
     pub(super) fn check(&self, request: Class<'_>, header: &Header) -> Checked {
         let access = Access {
             auth: &self.state.auth,
@@ -54,6 +56,7 @@ impl Guard<'_> {
         Ok(())
     }
 
+    /// True for the requests that the NOSPACE alarm rejects (`applierV3Capped`).
     fn takes_space(&self, request: Class<'_>) -> bool {
         match request {
             Class::Put(_) | Class::LeaseGrant(_) => true,
@@ -70,7 +73,8 @@ impl Guard<'_> {
         }
     }
 
-    /// True if the Txn has a put in either branch, which always costs something.
+    /// True if either branch has a put, no matter which one would run. Every put has a nonzero
+    /// quota cost.
     fn has_put(&self, txn: &TxnRequest) -> bool {
         let nested_cost = self.rules.nested_puts_cost;
         let mut ops = txn.success.iter().chain(&txn.failure);
@@ -87,7 +91,8 @@ impl Guard<'_> {
             Class::DeleteRange(delete) => permit_delete(access, delete),
             Class::Txn(txn) => self.permit_txn(access, txn, self.view),
             Class::LeaseRevoke(revoke) => self.permit_lease(access, LeaseId(revoke.id)),
-            // A Range does nothing either way; those of admins were checked before.
+            // A Range has no effect anyway, and auth changes have passed the admin check. etcd
+            // checks no permission for the others when it applies them.
             Class::Range
             | Class::Admin(_)
             | Class::Compaction(_)
@@ -99,6 +104,8 @@ impl Guard<'_> {
         }
     }
 
+    /// A put needs write access to its key and to all keys of its lease, and read access for
+    /// `prev_kv`. `ignore_value` and `ignore_lease` need no read access (`checkPutAuth`).
     fn permit_put(&self, access: Access<'_>, put: &PutRequest) -> Checked {
         access.keys(&put.key, &NO_END, Right::Write)?;
         self.permit_lease(access, LeaseId(put.lease))?;
@@ -108,7 +115,8 @@ impl Guard<'_> {
         Ok(())
     }
 
-    /// A user that attaches a key to a lease, or revokes it, must be able to write all its keys.
+    /// Attaching a key to a lease, or revoking the lease, needs write access to all of the lease's
+    /// keys. An unknown or empty lease passes with any credentials.
     fn permit_lease(&self, access: Access<'_>, lease: LeaseId) -> Checked {
         let Some(lease) = self.state.lease(lease) else {
             return Ok(());
@@ -122,7 +130,8 @@ impl Guard<'_> {
         Ok(())
     }
 
-    /// Looks at both branches, whichever will run.
+    /// Every compare needs read access, and the requests of both branches are checked, no matter
+    /// which one would run (`checkTxnAuth`).
     fn permit_txn(&self, access: Access<'_>, txn: &TxnRequest, view: Applier) -> Checked {
         for compare in &txn.compare {
             access.keys(&compare.key, &compare.range_end, Right::Read)?;
@@ -144,7 +153,7 @@ impl Guard<'_> {
             }
             Some(Request::RequestPut(put)) => access.keys(&put.key, &NO_END, Right::Write),
             Some(Request::RequestDeleteRange(delete)) => permit_delete(access, delete),
-            // Below the top level no member drops a Range.
+            // No member drops the Ranges of a nested Txn.
             Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
                 self.permit_txn(access, inner, Applier::Proposer)
             }
@@ -153,6 +162,7 @@ impl Guard<'_> {
     }
 }
 
+/// A delete needs write access to the whole range, and read access for `prev_kv`.
 fn permit_delete(access: Access<'_>, delete: &DeleteRangeRequest) -> Checked {
     access.keys(&delete.key, &delete.range_end, Right::Write)?;
     if delete.prev_kv {
@@ -161,6 +171,8 @@ fn permit_delete(access: Access<'_>, delete: &DeleteRangeRequest) -> Checked {
     Ok(())
 }
 
+/// True for the requests that the CORRUPT alarm rejects (`applierV3Corrupt`). These include
+/// LeaseRevoke, so no lease expires while the alarm is active.
 fn is_stopped_when_corrupt(request: Class<'_>) -> bool {
     match request {
         Class::Range

@@ -1,4 +1,7 @@
-//! The effects of lease requests.
+//! etcd's apply rules for LeaseGrant and LeaseRevoke.
+//!
+//! Keepalives are not in the raft log. When a lease expires, the leader proposes an ordinary
+//! LeaseRevoke, and repeats it for as long as the lease exists.
 
 use super::effect::Effect;
 use super::error::NoEffect::{self, Because};
@@ -7,6 +10,9 @@ use super::write::EntryWriter;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::pb::etcdpb::LeaseGrantRequest;
 
+/// etcd rejects id 0, an existing id and a TTL above `TTL_MAX`. Negative ids are valid. A TTL below
+/// the minimum, including zero or less, is raised to it. A grant creates no revision.
+///
 /// # Source
 /// etcd `server/lease/lessor.go`, `Grant`.
 pub(super) fn grant(state: &PrimaryState, request: &LeaseGrantRequest) -> Result<Effect, NoEffect> {
@@ -24,7 +30,11 @@ pub(super) fn grant(state: &PrimaryState, request: &LeaseGrantRequest) -> Result
     Ok(Effect::Grant(id, ttl))
 }
 
-/// Ends a lease and deletes the keys attached to it, if there are any.
+/// Removes a lease and deletes all its keys in one revision. Revoking a lease without keys creates
+/// no revision, and revoking an unknown lease has no effect.
+///
+/// # Source
+/// etcd `server/lease/lessor.go`, `Revoke`.
 pub(super) fn revoke(state: &PrimaryState, id: LeaseId) -> Result<Effect, NoEffect> {
     let lease = state.lease(id).ok_or(Because("lease not found"))?;
     let mut writer = EntryWriter::new(state)?;

@@ -1,4 +1,6 @@
-//! Works out each entry's effect on the primary, from the entry and the state before it. Pure.
+//! Computes the effect of a committed entry on the primary by reproducing etcd's apply rules on the
+//! primary state. The raft log contains requests, not results, and etcd rejects many of them only
+//! when it applies them. `Resolver` calls this module for every entry. Pure.
 //!
 //! ```text
 //! entry --decide--> Decision --apply--> Resolved
@@ -6,16 +8,24 @@
 //!            +--- PrimaryState <---+
 //! ```
 //!
-//! - Deciding reads the state and changes nothing, so an entry that is refused, undecidable or in
-//!   need of values leaves the state as it was.
-//! - A Txn is decided as a whole against the state before it: compares, choice of branches at every
-//!   level, refusals. Then its writes are taken in order on top of that state and summed up as one
-//!   net effect.
-//! - Before its request is looked at, an entry passes the layers of checks that the release, the
-//!   alarms and auth put there. Where members may take an entry differently, it is decided for each
-//!   way, and the majority's counts if that is known.
-//! - Values are not kept. Equality is decided by digests; order needs values, which the caller
-//!   fetches.
+//! - Deciding only reads the state, so an entry that is rejected, is undecidable or needs values
+//!   leaves the state unchanged.
+//! - An entry first passes the apply layers (auth and alarms) that the etcd version has active.
+//!   Where members may apply an entry differently, it is decided for each of them, and the
+//!   majority's result is used if the majority is known.
+//! - A Txn is decided as a whole against the state before it: compares, branches at every nesting
+//!   level, and checks. Its writes are then run in order and reduced to one net effect.
+//! - Values are not stored. Equality is decided by digests; ordering needs the values, which the
+//!   caller fetches.
+//!
+//! # Where to find etcd's rules
+//! - `rules`: every difference between etcd versions.
+//! - `decide`, `doubt`: entries that members or versions may apply differently.
+//! - `guard`, `alarm`: the apply layers, the permissions that each request needs, and alarms.
+//! - `backend`: dispatch by request kind, and compaction.
+//! - `txn`, `compare`, `write`: transactions, compares, and the MVCC rules of puts and deletes.
+//! - `lease`: grants and revokes.
+//! - `auth`: users, roles and permission checks.
 //!
 //! # Source
 //! etcd `server/etcdserver/apply.go`, `server/mvcc/kvstore_txn.go`, `server/lease/lessor.go`, 3.4
@@ -69,24 +79,24 @@ use effect::Decision;
     reason = "nearly all are done, and none is kept"
 )]
 pub enum Resolution {
-    /// The state is now the one after the entry, and this is the change.
+    /// The entry was applied to the state.
     Done(Resolved),
-    /// The entry compares values by order, and these keys' values are missing, ascending. The state
-    /// is unchanged. Write everything before the entry to the standby, read these keys there, and
-    /// call [`PrimaryState::resolve_with`] with all of them. Another call may ask for more.
+    /// The entry compares values by order and needs the values of these keys, in ascending order.
+    /// The state is unchanged. Write all earlier entries to the standby, read the keys there, and
+    /// pass all of them to [`PrimaryState::resolve_with`]. That call may request more.
     NeedsValues(Vec<Bytes>),
 }
 
 impl PrimaryState {
-    /// Takes in the entry after the last one.
+    /// Applies the next entry of the log.
     ///
     /// # Errors
-    /// If the entry cannot be decided; the state is unchanged and the stream must halt.
+    /// If the entry cannot be decided. The state is then unchanged, and the stream must halt.
     pub fn resolve(&mut self, entry: &Entry) -> Result<Resolution, ResolveError> {
         self.resolve_with(entry, &Values::default())
     }
 
-    /// Takes in the entry after the last one, with values that it was found to need.
+    /// Like `resolve`, with the values that an earlier call requested.
     pub fn resolve_with(
         &mut self,
         entry: &Entry,

@@ -1,4 +1,4 @@
-//! The outcome of one entry.
+//! The result of resolving one entry, from which `Resolver` builds an update.
 
 use super::change::Change;
 use crate::etcd::ids::{RaftIndex, Revision};
@@ -7,42 +7,44 @@ use crate::etcd::range::KeyRange;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {
     pub index: RaftIndex,
-    /// The primary's after the entry: one more than before it, or the same.
+    /// The primary's revision after the entry. An entry adds at most one revision.
     pub revision: Revision,
     /// -1 before the first compaction.
     pub compact_revision: Revision,
-    /// The kind of request, for counters and messages.
+    /// The request kind, for counters and messages.
     pub kind: &'static str,
     pub outcome: EntryOutcome,
-    /// Every deleted range held a key, and every put has a value.
+    /// Every deleted range contained a key, and every put has a value.
     pub change: Change,
-    /// Set if some members may have done otherwise. The change is the majority's.
+    /// Set if some members may have applied the entry differently. `change` is the majority's
+    /// result.
     pub disagreement: Option<Disagreement>,
 }
 
-/// An entry that not all members of the primary applied alike, though they agree on its content.
+/// An entry that not all members of the primary applied in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
     pub cause: Cause,
-    /// The keys on which members may differ since, ascending in each view of the entry.
+    /// The keys on which members may differ from now on: those of one view, then those of the
+    /// other.
     pub keys: Vec<KeyRange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Only the member that proposed a Txn looks at the Ranges at its top level.
+    /// Only the member that proposed a Txn checks its top-level Ranges.
     TopLevelRange,
-    /// A member's layers of alarms depend on when it started.
+    /// A member's alarm layers depend on when it last started.
     AlarmLayers,
-    /// A member may still see the record that the requester had before it got role root.
+    /// A member may still read the user's record from before the root role was granted.
     FormerRecord,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryOutcome {
-    /// It changed keys, leases, users, roles, alarms, the revision or the compact revision. A Txn
-    /// that puts a new key and deletes it again makes a revision without any change of keys.
+    /// The entry changed keys, leases, users, roles, alarms, the revision or the compact revision.
+    /// A Txn that puts a new key and deletes it again creates a revision without changing any key.
     Effect,
-    /// It changed nothing, for this reason; the reason is a fixed phrase.
+    /// The entry changed nothing. The reason is one of a fixed set of phrases.
     None(&'static str),
 }

@@ -1,10 +1,11 @@
-//! The differences between releases of etcd in how a committed entry is applied.
+//! The differences between etcd versions in how a committed entry is applied. Many were introduced
+//! in patch versions. To support a new etcd version, update `LAST_KNOWN` and `Rules::table`.
 
 use crate::etcd::version::Version;
 use crate::text::{Message, ToMessage};
 
 impl Version {
-    /// The last patch release of this minor release whose rules are known; none for a preview.
+    /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
     #[must_use]
     pub fn last_known(self) -> Option<Self> {
         let mut known = LAST_KNOWN.into_iter();
@@ -12,8 +13,8 @@ impl Version {
         known.filter(|_| !self.is_preview())
     }
 
-    /// True for a patch release that came after the rules were written down: it is taken to apply
-    /// entries as the last one known of its minor release.
+    /// True for a patch version that is newer than the rules here. It is assumed to apply entries
+    /// like the latest known patch of its minor version.
     #[must_use]
     pub fn is_beyond_known(self) -> bool {
         LAST_KNOWN
@@ -22,7 +23,7 @@ impl Version {
     }
 }
 
-/// The last patch release known of each minor release.
+/// The latest known patch of each minor version.
 pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
     Version::new(3, 4, 45),
     Version::new(3, 5, 36),
@@ -30,7 +31,7 @@ pub(in crate::pipeline) const LAST_KNOWN: [Version; 4] = [
     Version::new(3, 7, 4),
 ];
 
-/// All releases whose rules are known, ascending.
+/// All versions whose rules are known, in ascending order.
 pub(in crate::pipeline) fn known_releases() -> impl Iterator<Item = Version> {
     LAST_KNOWN.iter().flat_map(|last| {
         let patches = 0..=last.patch;
@@ -40,7 +41,7 @@ pub(in crate::pipeline) fn known_releases() -> impl Iterator<Item = Version> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownVersion {
-    /// Too old, or too new.
+    /// Older or newer than the supported minor versions.
     #[error(
         "how etcd {0} applies entries is not known, only 3.4 to 3.7 are; \
          use a version of etcd-syncer that supports it"
@@ -53,10 +54,11 @@ pub enum UnknownVersion {
     Preview(Version),
 }
 
-/// How one release of etcd applies entries, where releases differ.
+/// The apply behaviour of one etcd version, limited to the points on which versions differ.
+/// `Rules::table` lists the versions for each flag.
 ///
 /// # Source
-/// The release tags of the etcd repository: `apply_auth.go`, `auth/store.go`, `quota.go`,
+/// The version tags of the etcd repository: `apply_auth.go`, `auth/store.go`, `quota.go`,
 /// `key_index.go`, `pkg/adt/interval_tree.go`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(
@@ -64,51 +66,56 @@ pub enum UnknownVersion {
     reason = "each is one independent switch between releases"
 )]
 pub struct Rules {
-    /// Requests and compares inside nested Txns need permission as those outside do.
+    /// Permissions are checked for the requests and compares of nested Txns. Otherwise those are
+    /// not checked at all.
     pub nested_ops_checked: bool,
-    /// A put inside a Txn needs the rights of a put outside: to the other keys of its lease, and to
-    /// read the key for `prev_kv`.
+    /// A put inside a Txn needs the same permissions as a plain put: write access to the other keys
+    /// of its lease, and read access for `prev_kv`. Otherwise it only needs write access to its
+    /// key.
     pub txn_puts_checked_fully: bool,
-    /// A user with role root needs no right to the keys of a lease, and no current auth revision.
+    /// A user with the root role skips the check of a lease's keys, and with it the check of the
+    /// auth revision.
     pub admin_skips_lease_keys: bool,
-    /// A permission must have a key and must not be for an inverted range.
+    /// Granting a permission with an empty key or an inverted range is rejected. Otherwise it is
+    /// stored.
     pub permission_ranges_validated: bool,
-    /// A grant without a permission is refused; before, members crash.
+    /// A RoleGrantPermission without a permission is rejected. Otherwise it crashes the members.
     pub missing_permission_refused: bool,
-    /// Members that did not propose a Txn drop the Ranges at its top level first.
+    /// Members that did not propose a Txn drop its top-level Ranges before any check
+    /// (`removeNeedlessRangeReqs`).
     pub others_drop_ranges: bool,
-    /// Raising an alarm adds its layer to the others. Before, it replaces all of them, those of
-    /// auth and of other alarms too, until the member restarts.
+    /// Raising an alarm adds its apply layer to the others. Otherwise it replaces all layers,
+    /// including auth and other alarms, until the member restarts.
     pub alarms_keep_layers: bool,
-    /// Raising an alarm leaves the checks of permissions as they are.
+    /// Permissions are still checked after an alarm is raised.
     pub alarms_keep_auth: bool,
-    /// Puts in nested Txns count when space is out.
+    /// The NOSPACE alarm also rejects puts in nested Txns.
     pub nested_puts_cost: bool,
-    /// Raising the alarm of no type does nothing; before, it is stored.
+    /// Raising an alarm of type NONE has no effect. Otherwise the alarm is stored.
     pub alarm_none_ignored: bool,
-    /// Raising an alarm of an undefined type crashes members.
+    /// Raising an alarm of an undefined type crashes the members.
     pub unknown_alarm_crashes: bool,
-    /// Passwords are hashed before they are proposed.
+    /// The proposing member hashes passwords. Otherwise the log contains them in plaintext.
     pub passwords_come_hashed: bool,
-    /// A user added without options gets the password; before, none.
+    /// A user added without options gets the requested password. Otherwise it gets none.
     pub optionless_user_gets_password: bool,
-    /// Changing the password of a user stored without options crashes members.
+    /// Changing the password of a user that was stored without options (by 3.3) crashes the
+    /// members.
     pub optionless_change_crashes: bool,
-    /// A compaction at a revision that deleted a key and put it again loses the key.
+    /// Compacting at a revision that deleted and re-put a key loses that key (etcd issue 22376).
     pub compaction_loses_reputs: bool,
-    /// A nested Range with an undefined sort target crashes members.
+    /// A nested Range with an undefined sort target crashes the members.
     pub undefined_sort_crashes: bool,
-    /// Members may see a record of the requester that is older than the last change. For 3.4 it is
-    /// known only that 3.4.23 does not.
+    /// Members may read a stale record of the requesting user; see `FormerRecords`. Of the 3.4
+    /// versions, only 3.4.23 is known to be unaffected.
     pub former_records_seen: bool,
-    /// In the tree of a user's permissions, those that begin alike are ordered by their ends.
+    /// In a user's permission tree, intervals with the same start are ordered by their ends.
     pub permission_ties_by_end: bool,
-    /// Fields of requests that are not known here mean nothing.
+    /// Request fields that etcd-syncer does not know have no effect.
     pub unknown_fields_ignored: bool,
 }
 
 impl Rules {
-    /// The rules of a release.
     pub fn of(version: Version) -> Result<Self, UnknownVersion> {
         if version.major != 3 || !(4..=7).contains(&version.minor) {
             return Err(UnknownVersion::Release(version));
@@ -119,14 +126,15 @@ impl Rules {
         Ok(Self::table(version))
     }
 
-    /// The rules of the newest known release, for a state that no entry changes any more.
+    /// The rules of the newest known version, for a state to which no further entries are applied.
     #[must_use]
     pub fn newest() -> Self {
         Self::table(LAST_KNOWN[LAST_KNOWN.len() - 1])
     }
 
     fn table(version: Version) -> Self {
-        // True from these patch releases on; None for never in that minor release.
+        // Each argument is the first patch of that minor version with the behaviour, or `None` if
+        // no patch has it.
         let since = |in_3_4, in_3_5, in_3_6, in_3_7| {
             let first: Option<u32> = match version.minor {
                 4 => in_3_4,
@@ -171,7 +179,7 @@ impl ToMessage for UnknownVersion {
 mod tests {
     use super::*;
 
-    /// The switches that are on, by letter in the order of the struct.
+    /// One letter for each flag that is set.
     fn letters(version: Version) -> String {
         let r = Rules::of(version).expect("is known");
         [
@@ -200,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn every_patch_release_that_changes_a_rule() {
+    fn rules_change_at_the_expected_patch_versions() {
         let rows = [
             ("3.4.0", "fo"),
             ("3.4.3", "fo"),
@@ -246,9 +254,10 @@ mod tests {
         }
     }
 
-    /// Other differences must be known to `decide`, which goes by one release of each line.
+    /// `decide` usually evaluates only one patch per minor version, so `is_about_patches` must
+    /// cover every rule in which patches differ.
     #[test]
-    fn patch_releases_differ_in_checks_of_users_in_space_and_in_compactions() {
+    fn patch_versions_differ_only_in_auth_alarms_and_compaction() {
         const OF_PATCHES: &str = "abcdehlmnqr";
         let of_line = |version| letters(version).replace(|letter| OF_PATCHES.contains(letter), "");
         for version in known_releases() {
@@ -258,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn unsupported_versions_are_rejected() {
         for (major, minor, patch) in [(3, 3, 27), (3, 8, 0), (2, 5, 0), (4, 4, 0)] {
             let version = Version::new(major, minor, patch);
             let unknown = UnknownVersion::Release(version);
@@ -275,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn later_patch_releases_are_told() {
+    fn newer_patch_versions_are_detected() {
         assert!(!Version::new(3, 5, 36).is_beyond_known());
         assert!(Version::new(3, 5, 37).is_beyond_known());
         assert!(!Version::new(3, 6, 0).is_beyond_known());

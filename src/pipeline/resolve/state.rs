@@ -1,4 +1,5 @@
-//! The primary's metadata as of one log index, without values.
+//! `PrimaryState`, the in-memory copy of the primary's metadata at one log index. Entries are
+//! resolved against it, and it is restored from the ledger or from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -13,14 +14,14 @@ use crate::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use crate::etcd::range::KeyRange;
 use crate::etcd::version::Version;
 
-/// The smallest lease TTL in seconds that members with etcd's default timeouts grant.
+/// The minimum lease TTL, in seconds, of members that use etcd's default timeouts.
 pub const DEFAULT_LEASE_TTL_MIN: i64 = 2;
 
 #[derive(Clone, Debug)]
 pub struct ResolverSettings {
     pub digest_key: DigestKey,
-    /// The primary's smallest lease TTL in seconds, to which it raises smaller ones. It follows
-    /// from the members' election timeout and is 2 with etcd's defaults.
+    /// The primary's minimum lease TTL in seconds, to which etcd raises shorter TTLs. It is 1.5
+    /// election timeouts, rounded up, and is not visible in the log.
     pub lease_ttl_min: i64,
     pub rules: Rules,
     pub voters: usize,
@@ -30,17 +31,17 @@ pub struct ResolverSettings {
 pub struct KeyMeta {
     pub created: Revision,
     pub modified: Revision,
-    /// How often it was written since it was created, from 1.
+    /// The number of puts since the key was created, starting at 1.
     pub version: i64,
-    /// Its lease field, 0 for none.
+    /// 0 if the key has no lease.
     pub lease: LeaseId,
-    /// Of its value, under the state's [`DigestKey`].
+    /// The digest of the value under the state's [`DigestKey`].
     pub digest: Digest,
 }
 
 impl KeyMeta {
-    /// For a key of which only the value is known. No real key has these revisions, so it can only
-    /// be compared by value.
+    /// Metadata for a key of which only the value is known. No real key has these revisions, so it
+    /// can only be compared by value.
     #[must_use]
     pub fn of_value(digest: Digest) -> Self {
         Self {
@@ -61,13 +62,13 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The TTL in seconds as the primary stored it.
+    /// The TTL in seconds, as stored by the primary.
     #[must_use]
     pub fn ttl(&self) -> i64 {
         self.ttl
     }
 
-    /// The remaining TTL in seconds at the last checkpoint of the lease; 0 without one.
+    /// The remaining TTL in seconds at the last LeaseCheckpoint entry, or 0 if there was none.
     #[must_use]
     pub fn remaining(&self) -> i64 {
         self.remaining
@@ -78,24 +79,25 @@ impl Lease {
         self.keys.contains(key)
     }
 
-    /// The keys attached to it, ascending.
+    /// The attached keys, in ascending order.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.keys.iter().map(AsRef::as_ref)
     }
 }
 
-/// Where in the primary's history a state stands.
+/// A point in the primary's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The last entry whose effect is in the state, 0 for none.
+    /// The index of the last applied entry, or 0.
     pub index: RaftIndex,
     pub revision: Revision,
-    /// Compact revision, -1 before the first compaction.
+    /// -1 before the first compaction.
     pub compact_revision: Revision,
 }
 
 impl Position {
-    /// Before the first entry of a new cluster.
+    /// The position of a new cluster. An empty store has revision 1, so the first write gets
+    /// revision 2.
     pub const START: Self = Self {
         index: RaftIndex(0),
         revision: Revision(1),
@@ -103,9 +105,9 @@ impl Position {
     };
 }
 
-/// The primary's metadata as of one log index: keys, leases, users, roles, alarms and revisions.
+/// The primary's metadata at one log index: keys, leases, users, roles, alarms and revisions.
 ///
-/// Holds no part of an entry's buffer: keys are copied.
+/// Keys are copied, so the state never keeps an entry's buffer alive.
 #[derive(Clone, Debug)]
 pub struct PrimaryState {
     pub(super) settings: ResolverSettings,
@@ -116,9 +118,10 @@ pub struct PrimaryState {
     pub(super) auth: AuthState,
     pub(super) former: FormerRecords,
     pub(super) alarms: Alarms,
-    /// The release that the settings have the rules of, and others that may apply the next entry.
+    /// The version whose rules are in `settings`, and other versions that may apply the next entry.
     pub(super) releases: Option<(Version, Vec<(Version, Rules)>)>,
-    /// The alarms as the ledger has them, while a change of rules waits for the next entry.
+    /// The side state as the ledger has it. Set when a change of rules alters the alarms, so that
+    /// the next entry reports the difference.
     pub(super) told: Option<Side>,
 }
 
@@ -130,8 +133,7 @@ pub(super) struct Side {
 }
 
 impl PrimaryState {
-    /// A state at `position` without keys, leases, users, roles and alarms, to be filled by the
-    /// `restore_` functions.
+    /// An empty state at `position`, to be filled with the `restore_` functions.
     #[must_use]
     pub fn new(settings: ResolverSettings, position: Position) -> Self {
         Self {
@@ -148,7 +150,7 @@ impl PrimaryState {
         }
     }
 
-    /// Adds a lease that existed at the state's position. All leases come before the first key.
+    /// Adds a lease that existed at the state's position. Restore all leases before the first key.
     pub fn restore_lease(&mut self, id: LeaseId, ttl: i64, remaining: i64) {
         let lease = Lease {
             ttl,
@@ -158,13 +160,13 @@ impl PrimaryState {
         self.leases.insert(id, lease);
     }
 
-    /// Makes sure that a lease exists, with this TTL; the keys that it has stay.
+    /// Creates the lease or updates its TTL. Attached keys are kept.
     pub(super) fn set_lease(&mut self, id: LeaseId, ttl: i64) {
         self.leases.entry(id).or_default().ttl = ttl;
     }
 
-    /// Gives every lease at least this TTL in seconds, also those that come. Returns those that had
-    /// less.
+    /// Sets the minimum TTL in seconds, for existing and future leases. Returns the leases whose
+    /// TTL was raised.
     pub fn set_lease_ttl_min(&mut self, ttl: i64) -> Vec<(LeaseId, i64)> {
         self.settings.lease_ttl_min = ttl;
         let mut raised = Vec::new();
@@ -177,7 +179,7 @@ impl PrimaryState {
         raised
     }
 
-    /// Changes the TTL of a lease, if it exists; returns it then.
+    /// Sets the TTL of a lease. Returns the lease, or nothing if it does not exist.
     pub fn set_lease_ttl(&mut self, id: LeaseId, ttl: i64) -> Vec<(LeaseId, i64)> {
         let Some(lease) = self.leases.get_mut(&id) else {
             return Vec::new();
@@ -186,47 +188,48 @@ impl PrimaryState {
         vec![(id, ttl)]
     }
 
-    /// Adds a key that existed at the state's position; it is attached if its lease exists.
+    /// Adds a key that existed at the state's position, and attaches it if its lease exists.
     pub fn restore_key(&mut self, key: &[u8], meta: KeyMeta) {
         self.set_key(key, meta);
     }
 
-    /// Adds a key that `revision`, which is above the compact revision, deleted and then put again.
+    /// Records that `revision`, which is above the compact revision, deleted and re-put `key`.
     pub fn restore_reput(&mut self, revision: Revision, key: &[u8]) {
         let keys = self.reputs.entry(revision).or_default();
         keys.insert(key.into());
     }
 
-    /// Sets users and roles as they were at the state's position.
+    /// Sets the users and roles at the state's position.
     pub fn restore_auth(&mut self, auth: AuthState) {
         self.auth = auth;
     }
 
-    /// Adds an alarm that was raised at the state's position.
+    /// Adds an alarm that was active at the state's position.
     pub fn restore_alarm(&mut self, member: MemberId, kind: i32) {
         self.alarms.restore(member, kind);
     }
 
-    /// Moves the state to another place in the primary's history, whose changes were taken in.
+    /// Sets the position. The caller must already have applied the changes up to it.
     pub fn restore_position(&mut self, position: Position) {
         self.position = position;
     }
 
-    /// Applies the following entries as another release does. Some members started for it, and
-    /// others may have run it before: of several releases the lowest counts.
+    /// Switches to the rules of another version for the following entries. Some members restarted
+    /// to run that version, and others may have run it earlier; a mixed cluster uses the rules of
+    /// its lowest version.
     pub fn set_rules(&mut self, rules: Rules) {
         if self.settings.rules != rules {
             if self.told.is_none() {
                 self.told = Some(self.side());
             }
             self.settings.rules = rules;
-            // Another release means that members started.
+            // A change of version implies that members restarted.
             self.alarms.member_started();
         }
     }
 
-    /// Applies the following entries as the first of these releases does, if all others do the
-    /// same.
+    /// Sets the candidate versions for the following entries. The rules of the first are used, and
+    /// an entry resolves only if the others agree.
     pub fn set_releases(&mut self, releases: &[Version]) -> Result<(), UnknownVersion> {
         let Some((first, others)) = releases.split_first() else {
             return Ok(());
@@ -244,7 +247,7 @@ impl PrimaryState {
         Ok(())
     }
 
-    /// Says how many voting members the primary has from now on.
+    /// Sets the number of voting members for the following entries.
     pub fn set_voters(&mut self, voters: usize) {
         self.settings.voters = voters;
     }
@@ -274,18 +277,17 @@ impl PrimaryState {
         &self.alarms
     }
 
-    /// The metadata of `key`; None if it does not exist.
     #[must_use]
     pub fn key(&self, key: &[u8]) -> Option<&KeyMeta> {
         self.keys.get(key)
     }
 
-    /// Every key, ascending.
+    /// All keys, in ascending order.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = (&[u8], &KeyMeta)> {
         self.keys.iter().map(|(key, meta)| (key.as_ref(), meta))
     }
 
-    /// The keys in `range`, ascending.
+    /// The keys in `range`, in ascending order.
     pub fn keys_in(&self, range: &KeyRange) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
         self.keys
             .range::<[u8], _>(range.bounds())
@@ -297,27 +299,27 @@ impl PrimaryState {
         self.leases.get(&id)
     }
 
-    /// Every lease, by id.
+    /// All leases, ordered by id.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (LeaseId, &Lease)> {
         self.leases.iter().map(|(id, lease)| (*id, lease))
     }
 
-    /// The leases after this one, or all, by id.
+    /// The leases with an id above `id`, or all leases for `None`, ordered by id.
     pub fn leases_after(&self, id: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         let leases = self.leases.range((from, Bound::Unbounded));
         leases.map(|(id, lease)| (*id, lease))
     }
 
-    /// The revisions above the compact revision that deleted keys and put them again, with these
-    /// keys. A compaction exactly there loses them in the primary (etcd issue 22376).
+    /// The uncompacted revisions that deleted and re-put keys, with those keys. A compaction at
+    /// exactly such a revision loses the keys on the primary (etcd issue 22376).
     pub fn reputs(&self) -> impl Iterator<Item = (Revision, impl Iterator<Item = &[u8]>)> {
         self.reputs
             .iter()
             .map(|(revision, keys)| (*revision, keys.iter().map(AsRef::as_ref)))
     }
 
-    /// How many keys `revision` deleted and put again, and the first of them; None if it did not.
+    /// The number of keys that `revision` deleted and re-put, and the first of them.
     pub(super) fn reput_at(&self, revision: Revision) -> Option<(usize, Bytes)> {
         let keys = self.reputs.get(&revision)?;
         let first = keys.first()?;
@@ -328,7 +330,8 @@ impl PrimaryState {
         self.keys_in(range).next().is_some()
     }
 
-    /// Writes a key and attaches it to its lease, if that exists, and to no other.
+    /// Sets a key's metadata. The key is detached from any other lease, and attached to its new
+    /// lease if that exists.
     pub(super) fn set_key(&mut self, key: &[u8], meta: KeyMeta) {
         let old = if let Some(slot) = self.keys.get_mut(key) {
             Some(std::mem::replace(slot, meta))
@@ -348,7 +351,7 @@ impl PrimaryState {
         }
     }
 
-    /// Removes every key in `range` and detaches it from its lease.
+    /// Removes the keys in `range` and detaches them from their leases.
     pub(super) fn remove_keys(&mut self, range: &KeyRange) {
         let (start, end) = range.bounds();
         let bounds = (start.map(Box::from), end.map(Box::from));
@@ -359,14 +362,15 @@ impl PrimaryState {
         }
     }
 
-    /// Notes the remaining TTL of a lease, if that exists.
+    /// Records the remaining TTL of a lease. Like etcd, skips an unknown lease.
     pub(super) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.remaining = remaining;
         }
     }
 
-    /// Moves the compact revision, and forgets the `reputs` up to it: only later ones can harm.
+    /// Sets the compact revision and drops the `reputs` up to it, which no later compaction can
+    /// hit.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.position.compact_revision = revision;
         self.reputs = self
@@ -374,7 +378,8 @@ impl PrimaryState {
             .split_off(&Revision(revision.0.saturating_add(1)));
     }
 
-    /// The parts of the state that entries change without saying so.
+    /// The parts of the state that entries change as a side effect. Compared before and after an
+    /// entry, so that its change includes them.
     pub(super) fn side(&self) -> Side {
         Side {
             former: self.former.changes(),

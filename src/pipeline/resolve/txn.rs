@@ -1,4 +1,14 @@
-//! Which requests of a Txn run, and whether they are refused before the first of them does.
+//! etcd's apply rules for a Txn. Plain puts and deletes use them too.
+//!
+//! 1. All compares, including nested ones, are evaluated against the state before the entry. They
+//!    select the requests that run.
+//! 2. The selected requests are checked, also against the state before the entry. If one fails, the
+//!    whole Txn has no effect. Branches that are not taken are not checked.
+//! 3. The requests run in order, depth first, and each sees the earlier writes. Together they
+//!    create at most one revision.
+//!
+//! # Source
+//! etcd `server/etcdserver/apply.go`, `Txn`; `server/etcdserver/txn/txn.go` from 3.6.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +27,15 @@ use crate::etcd::pb::etcdpb::request_op::Request;
 use crate::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use crate::etcd::range::KeyRange;
 
-/// Which member applies an entry. Up to 3.6 the members that did not propose a Txn drop the Ranges
-/// at its top level before they check anything.
+/// Which member applies an entry. Up to 3.6, members that did not propose a Txn drop its top-level
+/// Ranges before any check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Applier {
-    /// The member that proposed the entry.
     Proposer,
-    /// Every other one.
     Others,
 }
 
-/// One request that a Txn runs. A put or a delete outside a Txn is the only step of its entry.
+/// One request that a Txn runs. A plain put or delete is the only step of its entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step<'a> {
     Put(&'a PutRequest),
@@ -38,8 +46,8 @@ pub(super) enum Step<'a> {
     },
 }
 
-/// Decides every compare of a Txn against the state before the entry, and so which branches run.
-/// Returns their requests in order, nested ones in their place.
+/// Evaluates the compares against the state before the entry, and returns the requests of the
+/// selected branches in execution order.
 pub(super) fn plan<'a>(
     state: &PrimaryState,
     values: &Values,
@@ -95,7 +103,8 @@ fn choose<'a>(
     Ok(())
 }
 
-/// Looks through both branches at every level, since members crash before they choose.
+/// Fails if any request is unset. Checks both branches at every level, because members crash before
+/// they select a branch.
 fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
@@ -109,7 +118,7 @@ fn refuse_unset(txn: &TxnRequest) -> Result<(), ResolveProblem> {
     Ok(())
 }
 
-/// The writes of these steps, unless a member of this view refuses one of them, and so all.
+/// Checks and runs the steps. If a member with this view rejects one step, none has any effect.
 pub(super) fn run(
     state: &PrimaryState,
     rules: &Rules,
@@ -148,7 +157,9 @@ pub(super) fn run(
     Ok(Effect::Write(write))
 }
 
-/// A put is judged by the state before the entry.
+/// etcd rejects a put whose lease does not exist, or that has `ignore_value` or `ignore_lease` for
+/// a missing key. It checks the state before the entry, so an earlier put in the same Txn does not
+/// help.
 ///
 /// # Source
 /// etcd `server/etcdserver/apply.go`, `checkRequestPut`; `server/etcdserver/txn/put.go` in 3.7.
@@ -163,6 +174,8 @@ fn check_put(state: &PrimaryState, put: &PutRequest) -> Result<(), NoEffect> {
     Ok(())
 }
 
+/// A Range at a future or compacted revision fails the whole Txn, including its writes. Revision 0
+/// means the current one. Revision -1 passes only until the first compaction.
 fn check_range(state: &PrimaryState, range: &RangeRequest) -> Result<(), NoEffect> {
     if range.revision == 0 {
         return Ok(());
@@ -176,7 +189,7 @@ fn check_range(state: &PrimaryState, range: &RangeRequest) -> Result<(), NoEffec
     Ok(())
 }
 
-/// True for a Range that nothing can sort, with or without a sort order.
+/// True if the sort target is undefined, regardless of the sort order.
 fn is_unsortable(range: &RangeRequest) -> bool {
     !(0..=SORT_TARGET_LAST).contains(&range.sort_target)
 }

@@ -1,5 +1,8 @@
-//! The writes of one entry: taken one after the other, each seeing the earlier ones, and summed up
-//! as their net effect before anything of the state changes.
+//! etcd's MVCC rules for puts and deletes. Runs the writes of one entry in order, each seeing the
+//! earlier ones, and computes their net effect without modifying the state.
+//!
+//! # Source
+//! etcd `server/mvcc/kvstore_txn.go`, `storeTxnWrite`: `put`, `delete` and `End`.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +16,25 @@ use crate::etcd::pb::etcdpb::PutRequest;
 use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 
-/// Collects the writes of one entry on top of the state before it.
+/// Collects the writes of one entry as an overlay on the state before it.
 pub(super) struct EntryWriter<'a> {
     state: &'a PrimaryState,
-    /// The revision that the entry makes.
+    /// The revision that the entry creates.
     revision: Revision,
-    /// Every key put so far, also if deleted since.
+    /// Every key put so far, including keys that were deleted afterwards.
     written: BTreeMap<Bytes, Written>,
-    /// The ranges that were deleted and not put again since.
+    /// The deleted ranges, minus the keys that were put again afterwards.
     deleted: RangeSet,
 }
 
 struct Written {
     meta: KeyMeta,
     value: Value,
-    /// The entry deleted the key at some time before it put it.
+    /// The entry deleted the key before it put it.
     reput: bool,
 }
 
 impl<'a> EntryWriter<'a> {
-    /// Starts the writes of an entry.
     pub(super) fn new(state: &'a PrimaryState) -> Result<Self, ResolveProblem> {
         let next = state.position.revision.0.checked_add(1);
         Ok(Self {
@@ -43,7 +45,12 @@ impl<'a> EntryWriter<'a> {
         })
     }
 
-    /// Puts a key.
+    /// A put of a missing key, including one that this entry deleted, creates it with version 1.
+    /// Otherwise the create revision is kept and the version is incremented, even if the value is
+    /// the same. Lease 0 without `ignore_lease` detaches the key from its lease.
+    ///
+    /// If `ignore_value` or `ignore_lease` refers to a key that the same Txn has deleted, the Txn
+    /// passes etcd's checks and then crashes every member.
     pub(super) fn put(&mut self, request: &PutRequest) -> Result<(), ResolveProblem> {
         let key = &request.key;
         let earlier = self.written.get(key);
@@ -88,7 +95,8 @@ impl<'a> EntryWriter<'a> {
         self.deleted.insert(range);
     }
 
-    /// The net effect, which may be empty; None if nothing was changed, which makes no revision.
+    /// Returns the net effect, or `None` if the entry wrote nothing and so creates no revision. The
+    /// effect may be empty: putting a new key and deleting it again still creates a revision.
     pub(super) fn finish(self) -> Option<Change> {
         let Self {
             state,
@@ -114,7 +122,8 @@ impl<'a> EntryWriter<'a> {
         Some(change)
     }
 
-    /// The lease of a key that is put without naming one.
+    /// The lease for a put with `ignore_lease`. After a restore, a key can refer to a lease that
+    /// does not exist; etcd then panics on such a put.
     fn kept_lease(&self, current: &KeyMeta) -> Result<LeaseId, ResolveProblem> {
         if current.lease != LeaseId(0) && self.state.lease(current.lease).is_none() {
             return Err(LEASE_GONE);

@@ -1,4 +1,4 @@
-//! Whether prefixes can be meant as they are, and which keys they mean. Pure.
+//! Validates the prefixes and computes the set of keys that they select, for `Scope::new`. Pure.
 
 use bytes::Bytes;
 
@@ -8,11 +8,11 @@ use crate::etcd::range::KeyRange;
 use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
 
-/// Bytes of all prefixes together: they are written with each checkpoint.
+/// The limit for the total length of all prefixes, which are written with every checkpoint.
 const BYTES_MAX: usize = 4096;
 
 impl Prefixes {
-    /// Looks at each by itself.
+    /// Rejects empty prefixes, conflicting rewrites and an excessive total length.
     pub(super) fn check(&self) -> Result<(), ScopeError> {
         for (option, prefixes) in [(INCLUDE, &self.include), (EXCLUDE, &self.exclude)] {
             if prefixes.iter().any(Bytes::is_empty) {
@@ -40,8 +40,8 @@ impl Prefixes {
         Ok(())
     }
 
-    /// The primary's keys in scope. A prefix without effect is more likely to be a mistake than
-    /// not, and a mistake here leaves keys out or gives keys away.
+    /// The primary's keys in scope. A prefix without any effect is rejected: it is probably a
+    /// mistake, and a mistake here omits keys or replicates keys that should stay private.
     pub(super) fn keys(&self) -> Result<RangeSet, ScopeError> {
         let ours = reserved::range();
         let mut keys = RangeSet::default();
@@ -82,7 +82,7 @@ impl Prefixes {
     }
 }
 
-/// Every key that begins with `prefix`. No key is empty.
+/// All keys that start with `prefix`. etcd has no empty key.
 pub(super) fn starting_with(prefix: &Bytes) -> KeyRange {
     if prefix.is_empty() {
         KeyRange::from(Bytes::from_static(&[0]))
@@ -91,7 +91,7 @@ pub(super) fn starting_with(prefix: &Bytes) -> KeyRange {
     }
 }
 
-/// Every key but our own.
+/// All keys except the reserved ones.
 pub(super) fn everything() -> Vec<KeyRange> {
     starting_with(&Bytes::new()).without(&reserved::range())
 }

@@ -1,15 +1,16 @@
-//! Prefixes that are most likely not meant as they are written. Pure.
+//! Warnings for prefixes that are valid but probably mistyped, shown by `attach` and `status`.
+//! Pure.
 
 use super::prefixes::{EXCLUDE, INCLUDE, Mode, Prefixes, REWRITE};
 use super::text::show;
 
 impl Prefixes {
-    /// A sentence for each prefix that ends with a pattern or a quote. Other programs and shells
-    /// take these away; here they are part of the name of a key.
+    /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
+    /// those characters, but here they are part of the key.
     #[must_use]
     pub fn doubts(&self) -> Vec<String> {
         if self.mode == Mode::ZooKeeper {
-            // The status names a prefix without a node.
+            // The status already reports a prefix that matches no node.
             return Vec::new();
         }
         let include = self.include.iter().map(|prefix| (INCLUDE, prefix));
@@ -31,7 +32,7 @@ impl Prefixes {
     }
 }
 
-/// The prefix without a pattern or quotes, if it ends with any.
+/// The prefix without wildcards and quotes, if it ends with any.
 fn likely(prefix: &[u8]) -> Option<&[u8]> {
     let is_quote = |byte: u8| b"\"'`".contains(&byte);
     let mut rest = prefix;
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_and_quotes_at_the_end_are_doubted_with_the_likely_spelling() {
+    fn trailing_wildcards_and_quotes_get_a_warning_and_a_suggestion() {
         for (prefix, meant) in [
             ("/registry/*", Some("/registry/")),
             ("/registry/**", Some("/registry/")),

@@ -1,11 +1,11 @@
-//! Prefixes that cannot be meant as they are.
+//! The errors for invalid include, exclude and rewrite prefixes.
 
 use bytes::Bytes;
 
 use super::prefixes::Rewrite;
 use super::text::show;
 
-/// Prefixes that make no scope.
+/// A set of prefixes that does not form a valid scope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
 pub struct ScopeError(Box<ScopeProblem>);
@@ -23,20 +23,20 @@ impl From<ScopeProblem> for ScopeError {
     }
 }
 
-/// The errors in the prefixes of a scope. Each names the option.
+/// What is wrong with the prefixes. Every message names the option.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeProblem {
     #[error(
         "--{option}: an empty prefix is every key; leave the option out, or unset its variable"
     )]
     Empty { option: &'static str },
-    /// Too much to be written with each checkpoint.
+    /// The prefixes are too long to be stored in every checkpoint.
     #[error(
         "--include-prefix, --exclude-prefix and --rewrite-prefix: they have {bytes} bytes together, \
          and {most} is the most; use fewer or shorter ones"
     )]
     TooLong {
-        /// All of them.
+        /// The total length of all prefixes.
         bytes: usize,
         most: usize,
     },
@@ -76,9 +76,9 @@ pub enum ScopeProblem {
     )]
     Reserved {
         rewrite: Rewrite,
-        /// A key of the primary.
+        /// A key on the primary.
         key: Bytes,
-        /// Its name.
+        /// Its name on the standby.
         name: Bytes,
     },
     #[error(
@@ -87,10 +87,10 @@ pub enum ScopeProblem {
         show(.one), show(.other), show(.name)
     )]
     Collision {
-        /// A key of the primary.
+        /// A key on the primary.
         one: Bytes,
         other: Bytes,
-        /// The name of both.
+        /// The standby name of both keys.
         name: Bytes,
     },
 }

@@ -1,9 +1,10 @@
-//! Which keys of the primary are replicated, and under which name on the standby. Pure.
+//! Defines which of the primary's keys are replicated, and their names on the standby. The planner,
+//! the resolver and the comparisons all map keys through a `Scope`. `prefixes` and `text` parse the
+//! options, `check` and `error` validate them, and `doubts` warns of likely typos. Pure.
 //!
-//! The keys in scope are cut into parts. A part is a range of primary keys that all begin with one
-//! prefix, and becomes the range of standby keys that begin with another one instead, or with the
-//! same. So within a part order stays as it is, and a range of the primary is a few ranges of the
-//! standby.
+//! The keys in scope are divided into parts. A part is a range of primary keys with a common
+//! prefix, which is either kept or replaced on the standby. Keys keep their order within a part, so
+//! a range on the primary maps to a few ranges on the standby.
 //!
 //! ```text
 //! include a/, c/   exclude a/tmp/   rewrite c/=b/
@@ -13,13 +14,12 @@
 //! standby   [ a/ .. a/tmp/ )  [ a/tmp0 .. a0 )  [ b/ .. b0 )     the rest: not touched
 //! ```
 //!
-//! - No two keys of the primary have one name on the standby, and none has one of our own keys'
-//!   names. Prefixes that would lead to that are refused.
-//! - Our own keys ([`reserved`]) are never in scope, on neither side.
-//! - Of several rewrites the one with the longest prefix counts. An excluded key stays excluded
-//!   even if it is also included.
-//! - The primary state, in memory and in the ledger, covers all of its keys: an entry may compare
-//!   keys that are not in scope.
+//! - Prefixes are rejected if they would map two keys to the same name, or a key to a reserved
+//!   name.
+//! - etcd-syncer's own keys ([`reserved`]) are never in scope, on either side.
+//! - If several rewrites match, the longest prefix wins. An exclude overrides an include.
+//! - The primary state, in memory and in the ledger, covers all keys, because an entry may compare
+//!   keys that are out of scope.
 
 mod check;
 mod doubts;
@@ -37,19 +37,19 @@ use crate::etcd::range_set::RangeSet;
 use crate::pipeline::reserved;
 use check::{everything, starting_with};
 
-/// A checked scope.
+/// A validated scope.
 #[derive(Clone, Debug)]
 pub struct Scope {
     prefixes: Prefixes,
-    /// By their primary keys.
+    /// Sorted by primary key.
     parts: Vec<Part>,
-    /// The same, by their standby keys.
+    /// The same parts, sorted by standby key.
     by_standby: Vec<Part>,
-    /// All standby keys, those that touch as one range.
+    /// The standby ranges of all parts, with adjacent ranges joined.
     standby: Vec<KeyRange>,
 }
 
-/// Keys that are rewritten in one way.
+/// A range of keys that share one rewrite.
 #[derive(Clone, Debug)]
 struct Part {
     primary: KeyRange,
@@ -58,7 +58,7 @@ struct Part {
 }
 
 impl Scope {
-    /// The scope that these prefixes mean.
+    /// Validates the prefixes and builds their scope.
     pub fn new(prefixes: Prefixes) -> Result<Self, ScopeError> {
         prefixes.check()?;
         let keys = prefixes.keys()?;
@@ -68,7 +68,7 @@ impl Scope {
         Ok(scope)
     }
 
-    /// Every key, under its own name.
+    /// All keys, without rewrites.
     #[must_use]
     pub fn all() -> Self {
         let parts = everything().into_iter().map(Part::kept).collect();
@@ -96,7 +96,7 @@ impl Scope {
         }
     }
 
-    /// The prefixes that it was made of, in a canonical order.
+    /// The scope's prefixes, in canonical form.
     #[must_use]
     pub fn prefixes(&self) -> &Prefixes {
         &self.prefixes
@@ -107,7 +107,7 @@ impl Scope {
         self.prefixes.mode.is_shared()
     }
 
-    /// The name of the primary's `key` on the standby; None if it is not replicated.
+    /// The standby name of the primary's `key`, or `None` if it is not replicated.
     #[must_use]
     pub fn to_standby(&self, key: &Bytes) -> Option<Bytes> {
         let Rewrite { from, to } = &self.part_of(key)?.rewrite;
@@ -120,7 +120,7 @@ impl Scope {
         self.part_of(key).is_some()
     }
 
-    /// The primary's name of the standby's `key`; None if the key is not in scope.
+    /// The primary name of the standby's `key`, or `None` if it is not in scope.
     #[must_use]
     pub fn to_primary(&self, key: &Bytes) -> Option<Bytes> {
         let parts = &self.by_standby;
@@ -130,8 +130,8 @@ impl Scope {
         part.standby.contains(key).then(|| renamed(key, to, from))
     }
 
-    /// Maps the primary's keys in `range` to the standby: ranges that hold the names of all that
-    /// are replicated, and no other key. Ascending; they do not overlap.
+    /// Maps a range of the primary to standby ranges that cover exactly its replicated keys. The
+    /// ranges are ascending and do not overlap.
     #[must_use]
     pub fn ranges_to_standby(&self, range: &KeyRange) -> Vec<KeyRange> {
         let first = self.parts_up_to(range.start()).saturating_sub(1);
@@ -150,7 +150,8 @@ impl Scope {
         ranges
     }
 
-    /// The primary's names of a range of the standby, which lies in one of [`Scope::parts`].
+    /// Maps a standby range back to the primary. The range must lie within one of the
+    /// [`Scope::parts`].
     #[must_use]
     pub fn range_to_primary(&self, range: &KeyRange) -> Option<KeyRange> {
         let mut parts = self.parts.iter();
@@ -160,15 +161,14 @@ impl Scope {
         back.image(range).intersection(&part.primary)
     }
 
-    /// Every key that the standby may hold of the primary. Ascending; they neither overlap nor
-    /// touch.
+    /// The standby ranges that can contain replicated keys. They are ascending, and neither overlap
+    /// nor touch.
     #[must_use]
     pub fn standby_ranges(&self) -> &[KeyRange] {
         &self.standby
     }
 
-    /// Ranges of the primary's keys, each with its range on the standby, where keys keep their
-    /// order.
+    /// Pairs of a primary range and its standby range. Keys keep their order within a pair.
     pub fn parts(&self) -> impl Iterator<Item = (&KeyRange, &KeyRange)> {
         let parts = self.parts.iter();
         parts.map(|part| (&part.primary, &part.standby))
@@ -179,7 +179,7 @@ impl Scope {
         part.primary.contains(key).then_some(part)
     }
 
-    /// How many parts begin at `key` or before it.
+    /// The number of parts that start at or before `key`.
     fn parts_up_to(&self, key: &[u8]) -> usize {
         self.parts
             .partition_point(|part| part.primary.start().as_ref() <= key)
@@ -193,7 +193,7 @@ impl Default for Scope {
 }
 
 impl Part {
-    /// Keys that keep their names.
+    /// A part whose keys are not rewritten.
     fn kept(keys: KeyRange) -> Self {
         Self {
             primary: keys.clone(),
@@ -204,21 +204,21 @@ impl Part {
 }
 
 impl Rewrite {
-    /// The rewritten range of `keys`, which all begin with `from`.
+    /// Rewrites a range whose keys all start with `from`.
     fn image(&self, keys: &KeyRange) -> KeyRange {
         let Self { from, to } = self;
         if from == to {
             return keys.clone();
         }
         let start = renamed(keys.start(), from, to);
-        // An end that does not begin so is the first key after all that do.
+        // An end without the prefix is the first key after all keys with the prefix.
         let end = match keys.end().filter(|end| end.starts_with(from)) {
             Some(end) => Some(renamed(end, from, to)),
             None => starting_with(to).end().cloned(),
         };
         match end {
             Some(end) => KeyRange::between(start.clone(), end).unwrap_or_else(|| {
-                // Not reached: keys with a common prefix keep their order.
+                // Unreachable: keys with a common prefix keep their order.
                 KeyRange::single(&start)
             }),
             None => KeyRange::from(start),
@@ -226,7 +226,7 @@ impl Rewrite {
     }
 }
 
-/// `key` with another prefix.
+/// Replaces the prefix `from` of `key` with `to`.
 fn renamed(key: &Bytes, from: &Bytes, to: &Bytes) -> Bytes {
     if from == to {
         return key.clone();
@@ -235,7 +235,7 @@ fn renamed(key: &Bytes, from: &Bytes, to: &Bytes) -> Bytes {
     [to, rest].concat().into()
 }
 
-/// Cuts the keys in scope into parts.
+/// Divides the keys in scope into parts.
 fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
     let mut rest = keys;
     let mut parts = Vec::new();
@@ -259,7 +259,7 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
     Ok(parts)
 }
 
-/// Sees to it that no name on the standby is given twice, or ours.
+/// Checks that no standby name is reserved or used twice.
 fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
     let ours = reserved::range();
     for part in by_standby {
@@ -270,7 +270,7 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
             return Err(ScopeProblem::Reserved { rewrite, key, name }.into());
         }
     }
-    // Of ranges in this order some two that follow each other overlap if any two do.
+    // The ranges are sorted, so if any two overlap, two adjacent ones do.
     for (one, other) in by_standby.iter().zip(by_standby.iter().skip(1)) {
         if let Some(shared) = one.standby.intersection(&other.standby) {
             let name = shared.start().clone();

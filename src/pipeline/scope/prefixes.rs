@@ -1,5 +1,4 @@
-//! The prefixes that a scope is made of, as a person writes them and as a checkpoint keeps them.
-//! Pure.
+//! The prefixes that define a scope, as parsed from the options and stored in the checkpoint. Pure.
 
 use std::fmt;
 
@@ -12,9 +11,9 @@ use crate::text::shell_word;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Prefixes {
-    /// Keys that begin with one of these are replicated; if there is none, every key is.
+    /// Keys with one of these prefixes are replicated. If the list is empty, all keys are.
     pub include: Vec<Bytes>,
-    /// But not those that begin with one of these.
+    /// Keys with one of these prefixes are not replicated, even if they are included.
     pub exclude: Vec<Bytes>,
     /// The prefixes that are renamed on the standby.
     pub rewrite: Vec<Rewrite>,
@@ -23,12 +22,12 @@ pub struct Prefixes {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Every key in scope belongs to the stream.
+    /// The stream owns every standby key in scope.
     #[default]
     Exclusive,
-    /// Other writers have keys there, too.
+    /// Other clients also write standby keys in scope.
     Shared,
-    /// Shared, and a prefix is a node with the nodes below it: `/a` does not cover `/ab`.
+    /// Like `Shared`, but a prefix is a node and its descendants: `/a` does not cover `/ab`.
     ZooKeeper,
 }
 
@@ -48,12 +47,12 @@ impl Mode {
     }
 }
 
-/// One prefix in place of another.
+/// Replaces one key prefix with another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rewrite {
-    /// How the keys begin on the primary; nothing means every key.
+    /// The prefix on the primary. An empty prefix matches all keys.
     pub from: Bytes,
-    /// How they begin on the standby instead.
+    /// The prefix that replaces it on the standby.
     pub to: Bytes,
 }
 
@@ -61,7 +60,8 @@ pub(super) const INCLUDE: &str = "include-prefix";
 pub(super) const EXCLUDE: &str = "exclude-prefix";
 pub(super) const REWRITE: &str = "rewrite-prefix";
 
-/// Reads the texts of the three options.
+/// Parses the values of the three prefix options. An error contains the option, the value and the
+/// reason.
 pub fn parse(
     include: &[String],
     exclude: &[String],
@@ -93,7 +93,7 @@ pub fn parse(
 }
 
 impl Prefixes {
-    /// The same in one order, and without those that say nothing more than others do.
+    /// Sorts the prefixes, and drops those that are covered by others.
     pub(super) fn canonical(mut self) -> Self {
         for prefixes in [&mut self.include, &mut self.exclude] {
             prefixes.sort();
@@ -109,7 +109,7 @@ impl Prefixes {
     }
 }
 
-/// As options of the command line.
+/// Formats the prefixes as command-line options.
 impl fmt::Display for Prefixes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |option: &'static str, prefixes: &[Bytes]| {

@@ -1,4 +1,4 @@
-//! Scopes against a rule that looks at one key at a time.
+//! Tests scopes, partly against a reference model that maps one key at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ fn range(start: &str, end: &str) -> KeyRange {
     KeyRange::between(key(start), key(end)).unwrap()
 }
 
-/// The rule, for one key.
+/// The reference model: the standby name of one key.
 fn model(prefixes: &Prefixes, name: &Bytes) -> Option<Bytes> {
     let begins = |prefix: &&Bytes| name.starts_with(prefix);
     let is_included = prefixes.include.is_empty() || prefixes.include.iter().any(|p| begins(&p));
@@ -50,7 +50,7 @@ fn model(prefixes: &Prefixes, name: &Bytes) -> Option<Bytes> {
 }
 
 #[test]
-fn without_prefixes_it_is_everything_but_our_own() {
+fn default_scope_is_everything_except_reserved_keys() {
     let all = Scope::all();
     assert_eq!(all.prefixes(), &Prefixes::default());
     assert_eq!(all.prefixes().to_string(), "every key");
@@ -68,7 +68,7 @@ fn without_prefixes_it_is_everything_but_our_own() {
 }
 
 #[test]
-fn the_picture_of_the_module_is_true() {
+fn example_in_the_module_docs_is_correct() {
     let scope = scope(&["a/", "c/"], &["a/tmp/"], &["c/=b/"]);
     let everything = KeyRange::from(key("\0"));
     let expected = [
@@ -89,7 +89,7 @@ fn the_picture_of_the_module_is_true() {
 }
 
 #[test]
-fn of_several_rewrites_the_longest_counts() {
+fn longest_matching_rewrite_wins() {
     let scope = scope(&["a/"], &[], &["a/=x/", "a/b/=y/", "a/b/c=a/b/c"]);
     for (name, expected) in [
         ("a/", "x/"),
@@ -130,7 +130,7 @@ fn every_key_can_be_put_under_a_prefix() {
 }
 
 #[test]
-fn prefixes_at_the_upper_end_have_no_end() {
+fn prefix_of_0xff_bytes_is_an_unbounded_range() {
     let (top, low) = ("\\xff\\xff", "a");
     let up = scope(&[low], &[], &["a=\\xff\\xff"]);
     let end = KeyRange::from(Bytes::from_static(&[0xff, 0xff]));
@@ -144,7 +144,7 @@ fn prefixes_at_the_upper_end_have_no_end() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_by_name() {
+fn invalid_prefixes_are_rejected_with_the_option_name() {
     let long = "x".repeat(4097);
     type Case<'a> = (&'a [&'a str], &'a [&'a str], &'a [&'a str], &'a str);
     let cases: &[Case<'_>] = &[
@@ -238,7 +238,7 @@ fn what_cannot_be_meant_is_refused_by_name() {
 }
 
 #[test]
-fn names_may_be_exchanged() {
+fn rewrites_may_swap_two_prefixes() {
     let swapped = scope(&["a/", "b/"], &[], &["a/=b/", "b/=a/"]);
     assert_eq!(swapped.to_standby(&key("a/1")), Some(key("b/1")));
     assert_eq!(swapped.to_standby(&key("b/1")), Some(key("a/1")));
@@ -249,7 +249,7 @@ fn names_may_be_exchanged() {
 }
 
 #[test]
-fn one_scope_has_one_form() {
+fn equivalent_prefixes_have_one_canonical_form() {
     let one = prefixes(&["b/", "a/", "a/x"], &["a/1/2", "a/1"], &["b/=d/", "a/=c/"]);
     let other = prefixes(&["a/", "b/", "b/"], &["a/1"], &["a/=c/", "b/=d/"]);
     let (one, other) = (Scope::new(one).unwrap(), Scope::new(other).unwrap());
@@ -264,7 +264,7 @@ fn one_scope_has_one_form() {
 }
 
 #[test]
-fn texts_stand_for_bytes() {
+fn escapes_in_prefixes_are_parsed_and_formatted() {
     let odd = prefixes(&["\\x00\\xFF\\\\é"], &["a b\\x20"], &["\\x3d\\x2c=b=c"]);
     assert_eq!(odd.include, [Bytes::from_static(b"\0\xff\\\xc3\xa9")]);
     assert_eq!(odd.exclude, [Bytes::from_static(b"a b ")]);
@@ -301,10 +301,10 @@ fn texts_stand_for_bytes() {
     assert!(why.contains("FROM=TO"), "{why}");
 }
 
-/// Bytes at which something may go wrong.
+/// Bytes that are likely to trigger edge cases.
 const BYTES: [u8; 4] = [0, b'a', b'b', 0xff];
 
-/// Every key of one to `length` of them, and some near our own.
+/// All keys of 1 to `length` of those bytes, plus some keys near the reserved prefix.
 fn keys(length: usize) -> Vec<Bytes> {
     let mut keys: Vec<Vec<u8>> = vec![Vec::new()];
     let mut from = 0;
@@ -355,7 +355,7 @@ fn any_range() -> impl Strategy<Value = Option<KeyRange>> {
     (bound(), end).prop_map(|(key, end)| KeyRange::of_request(&key, &end))
 }
 
-/// The names of all keys, by the rule.
+/// The standby names of all test keys, according to the model.
 fn names(prefixes: &Prefixes) -> BTreeMap<Bytes, Bytes> {
     let all = keys(3).into_iter();
     all.filter_map(|key| Some((key.clone(), model(prefixes, &key)?)))
@@ -383,7 +383,7 @@ fn assert_is_the_rule(prefixes: &Prefixes, scope: &Scope, ranges: &[KeyRange]) {
     }
     assert_ascending(scope.standby_ranges());
     let holds = |ranges: &[KeyRange], key: &Bytes| ranges.iter().any(|range| range.contains(key));
-    // Longer than all names of the keys above, so with some that no key has.
+    // Longer than the names of the keys above, so some of these names have no primary key.
     for name in keys(4) {
         let origin = scope.to_primary(&name);
         assert_eq!(holds(scope.standby_ranges(), &name), origin.is_some());
@@ -407,7 +407,7 @@ fn assert_is_the_rule(prefixes: &Prefixes, scope: &Scope, ranges: &[KeyRange]) {
     }
 }
 
-/// A refusal has its reason in the rule.
+/// Asserts that the model confirms the reason for a rejection.
 fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
     let in_scope = |key: &Bytes| model(prefixes, key).is_some();
     let begins = |prefix: &Bytes| {
@@ -458,7 +458,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn a_scope_is_its_rule_for_every_key_and_range(
+    fn scope_matches_the_model_for_every_key_and_range(
         prefixes in any_prefixes(),
         ranges in prop::collection::vec(any_range(), 1..4),
     ) {
@@ -466,7 +466,7 @@ proptest! {
         match Scope::new(prefixes.clone()) {
             Ok(scope) => {
                 assert_is_the_rule(&prefixes, &scope, &ranges);
-                // Its stored prefixes make the same scope.
+                // The stored prefixes rebuild the same scope.
                 let again = Scope::new(scope.prefixes().clone()).unwrap();
                 prop_assert_eq!(again.prefixes(), scope.prefixes());
                 prop_assert_eq!(again.standby_ranges(), scope.standby_ranges());
@@ -476,9 +476,9 @@ proptest! {
     }
 }
 
-/// Enough of the random scopes are valid for the tests to mean something.
+/// Enough of the random scopes must be valid for the property test to be meaningful.
 #[test]
-fn many_scopes_are_good_and_rewrite() {
+fn enough_random_scopes_are_valid_and_have_rewrites() {
     use proptest::strategy::ValueTree as _;
     use proptest::test_runner::TestRunner;
 

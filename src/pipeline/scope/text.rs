@@ -1,7 +1,8 @@
-//! Prefixes as text: plain characters stand for themselves, `\xHH` for any byte. Pure.
+//! Parses and formats key prefixes for the command line and for messages. `\xHH` denotes any byte,
+//! and other characters are literal. Pure.
 //!
-//! Lists of prefixes are parted at commas and rewrites at the first `=`, so in a prefix these are
-//! `\x2c` and `\x3d`.
+//! Lists of prefixes are split at commas, and rewrites at the first `=`. Inside a prefix, these two
+//! characters are written as `\x2c` and `\x3d`.
 
 use bytes::Bytes;
 
@@ -35,7 +36,7 @@ fn hex(digit: u8) -> Result<u8, &'static str> {
     u8::try_from(value).map_err(|_| ESCAPES)
 }
 
-/// The text of a key or prefix, always on one line.
+/// Escapes a key or prefix. The result is always a single line.
 pub(super) fn show(key: &[u8]) -> String {
     let shown = key.iter().map(|byte| match byte {
         b'\\' => "\\\\".to_owned(),

@@ -1,5 +1,5 @@
-//! Random histories that clients make on real clusters, while leaders are killed or members are
-//! upgraded.
+//! Generates random histories through the client API of real clusters, while leaders are killed or
+//! members are upgraded.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,24 +20,24 @@ use crate::real::histories::requests::{Ask as _, enable, put};
 use crate::real::histories::rpc::Answer;
 use crate::real::histories::verdict::{Report, Verdict};
 
-/// What a history is like; all of it follows from its seed.
+/// The setup of one history, derived entirely from its seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) version: Version,
-    /// Releases that all members are upgraded to one after the other, each after so many requests.
+    /// The versions to which all members are upgraded in turn, each after a share of the requests.
     pub(crate) upgrades: Vec<Version>,
     pub(crate) seed: u64,
     pub(crate) members: usize,
     pub(crate) clients: usize,
     pub(crate) requests: usize,
     pub(crate) kills: usize,
-    /// Tokens with the auth revision of their login, instead of those that members keep.
+    /// Use JWTs, which contain the auth revision of their login, instead of simple tokens.
     pub(crate) jwt: bool,
-    /// So little space that it runs out.
+    /// Use a quota so small that it is exceeded.
     pub(crate) is_small: bool,
-    /// Members keep so few entries that who falls behind needs a snapshot.
+    /// Members compact their raft log so early that a lagging member needs a snapshot.
     pub(crate) is_cut: bool,
-    /// Members name a patch release that the program does not know.
+    /// Members report a patch version that etcd-syncer does not know.
     pub(crate) is_unknown_patch: bool,
     pub(crate) style: Style,
 }
@@ -70,7 +70,8 @@ impl Plan {
             style: Style {
                 minor,
                 is_raw: false,
-                // After a restart a member is not the proposer any more, which the log cannot tell.
+                // After a restart a member no longer counts as the proposer, which the log does not
+                // show.
                 top_ranges: kills == 0 || minor == 7,
                 reputs: kills == 0 && rng.bool(),
                 alarms: rng.u32(0..3) == 0,
@@ -81,19 +82,19 @@ impl Plan {
         }
     }
 
-    /// From the oldest release to the newest.
+    /// Upgrades from the oldest version to the newest.
     pub(crate) fn with_upgrades(seed: u64, requests: usize) -> Self {
         let [version, upgrades @ ..] = Version::ALL;
         let mut plan = Self::new(version, seed, requests);
         plan.upgrades = upgrades.to_vec();
         (plan.kills, plan.is_small) = (0, false);
-        // Up to 3.5 a member that starts while one is raised checks more than others.
+        // Up to 3.5, a member that starts during an alarm runs more checks than the others.
         (plan.style.alarms, plan.style.large_values) = (false, false);
         plan
     }
 
-    /// 3.6 cannot start with what 3.4 logs for a health check, so when members are upgraded that
-    /// must lie behind a snapshot; the files of the log stay.
+    /// 3.6 cannot start if it must replay the entry that 3.4 logs for a health check, so runs with
+    /// upgrades take raft snapshots often. The WAL files are kept.
     pub(crate) async fn start(&self, folder: &Path) -> Result<Cluster> {
         let mut args: Vec<String> = FLAGS.map(str::to_owned).to_vec();
         if self.jwt {
@@ -102,7 +103,7 @@ impl Plan {
         if self.is_small {
             args.push("--quota-backend-bytes=150000".to_owned());
         }
-        // A learner may be added at once.
+        // Allows adding a learner immediately.
         args.push("--strict-reconfig-check=false".to_owned());
         let entries = match (self.is_cut, self.upgrades.is_empty()) {
             (true, _) => 50,
@@ -127,7 +128,7 @@ impl Plan {
             .await
     }
 
-    /// Makes the history, and says whether what we resolve of it is what each member holds.
+    /// Generates the history, and checks that the resolved state matches every member.
     pub(crate) async fn run(&self) -> Result<Report> {
         let folder = tempfile::tempdir()?;
         let mut cluster = self.start(folder.path()).await?;
@@ -163,7 +164,7 @@ impl Plan {
         verdict.give(&mut cluster, answers).await
     }
 
-    /// Has all clients do their part of the requests.
+    /// Runs all clients for their share of this phase's requests.
     pub(crate) async fn work(
         &self,
         cluster: &mut Cluster,
@@ -192,8 +193,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Makes a revision and waits until it is on disk; true if it did. 3.4 applies what comes after
-    /// the last one again when it starts, so nothing may that depends on what came later.
+    /// Creates a revision and waits until it is on disk. Returns true on success. When 3.4 starts,
+    /// it re-applies the entries after its last revision, so none of those may depend on a later
+    /// entry.
     async fn settle(&self, cluster: &Cluster, shared: &Shared) -> Result<bool> {
         quiet(cluster, self.members).await?;
         let put = put("g/1", "settled").ask();
@@ -202,7 +204,7 @@ impl Plan {
         Ok(matches!(done, Answer::Done(_)))
     }
 
-    /// Kills the leader and starts it again.
+    /// Kills and restarts the leader.
     async fn kill(
         &self,
         cluster: &mut Cluster,
@@ -210,7 +212,7 @@ impl Plan {
         restarted: &mut [bool],
     ) -> Result<()> {
         let leader = leader(cluster, self.members).await?;
-        // Up to 3.5 a member that starts while an alarm is raised checks more than others.
+        // Up to 3.5, a member that starts during an alarm runs more checks than the others.
         let fragile = self.style.minor <= 5;
         shared.hushed.store(fragile, Ordering::Relaxed);
         if fragile {
@@ -219,7 +221,7 @@ impl Plan {
             shared.clear_alarms(leader).await?;
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
-        // 3.4 applies some entries again after a start: none may come after the last that counts.
+        // 3.4 re-applies the entries after its last revision on restart, so there must be none.
         let alone = self.style.minor == 4 && self.members == 1;
         let _turn = if alone {
             Some(shared.turn.write().await)
@@ -235,14 +237,15 @@ impl Plan {
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.spawn(leader)?;
         back(cluster, leader).await?;
-        // Until it has told its name, a member up to 3.5 is not known to have started.
+        // The start of a member up to 3.5 only shows in the log once it has published its
+        // attributes.
         tokio::time::sleep(Duration::from_millis(200)).await;
         shared.hushed.store(false, Ordering::Relaxed);
         Ok(())
     }
 }
 
-/// Has members sign their tokens with the key that is put into this file.
+/// Writes a signing key to `key`, and returns the etcd flag that enables JWTs with it.
 pub(crate) fn signed(key: &Path) -> Result<String> {
     std::fs::write(
         key,
@@ -253,7 +256,7 @@ pub(crate) fn signed(key: &Path) -> Result<String> {
     Ok(format!("--auth-token={how}"))
 }
 
-/// Waits until nothing is under way, and says how far all members got.
+/// Waits until all members are idle at the same index, and returns that index.
 pub(crate) async fn quiet(cluster: &Cluster, members: usize) -> Result<u64> {
     let started = Instant::now();
     let mut last = (0, Instant::now());
@@ -288,7 +291,7 @@ async fn leader(cluster: &Cluster, members: usize) -> Result<usize> {
     bail!("no member leads")
 }
 
-/// Waits until a member that was started has caught up.
+/// Waits until a restarted member has caught up.
 async fn back(cluster: &Cluster, member: usize) -> Result<()> {
     eventually(
         &format!("member {member} is back"),
@@ -305,7 +308,7 @@ async fn back(cluster: &Cluster, member: usize) -> Result<()> {
     .await
 }
 
-/// Waits until the members agree on the version, without which the next upgrade fails.
+/// Waits until the cluster version is raised. The next upgrade would fail before that.
 async fn upgraded(cluster: &Cluster, version: Version) -> Result<()> {
     let wanted = format!("\"etcdcluster\":\"{version}.");
     let address = cluster.client_address(0)?;

@@ -1,21 +1,22 @@
-//! How long a run is, and with which seeds: short in `cargo test`, by the minute in `make soak`.
+//! Chooses the seeds and the duration of a random run: a few seeds in `cargo test`, and a number of
+//! minutes in `make soak`.
 
 use std::time::{Duration, Instant};
 
-/// Seeds to run with.
+/// An iterator over the seeds of a run.
 pub(crate) struct Budget {
     next: u64,
     left: Option<u64>,
     until: Option<Instant>,
 }
 
-/// Random runs that share the minutes: three kinds for each of four releases, three unknown patch
-/// releases, and upgrades.
+/// The number of runs that share the minutes: three kinds for each of four versions, three unknown
+/// patch versions, and the upgrades.
 const SHARES: u32 = 16;
 
 impl Budget {
-    /// `short` seeds from 1 on, unless the environment says otherwise: `ETCD_SYNCER_TEST_SEED` is
-    /// the only seed, or `ETCD_SYNCER_TEST_MINUTES` go by with seeds that nobody knows before.
+    /// Yields `short` seeds starting at 1. `ETCD_SYNCER_TEST_SEED` selects a seed instead, and
+    /// `ETCD_SYNCER_TEST_MINUTES` yields seeds from a random start until the time is up.
     pub(crate) fn new(short: u64) -> Self {
         if let Some(seed) = setting("SEED") {
             return Self {
@@ -55,7 +56,7 @@ impl Iterator for Budget {
     }
 }
 
-/// A number in the environment.
+/// Reads a number from the environment variable `ETCD_SYNCER_TEST_` followed by `name`.
 pub(crate) fn setting(name: &str) -> Option<u64> {
     let value = std::env::var(format!("ETCD_SYNCER_TEST_{name}")).ok()?;
     value.parse().ok()

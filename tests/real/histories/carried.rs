@@ -1,5 +1,5 @@
-//! Whether a standby has what the primary has, but for what the program says that it could not
-//! carry.
+//! Checks that a standby matches the primary, except for the items that etcd-syncer reports as not
+//! replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -18,12 +18,12 @@ use crate::real::histories::judge::Judge;
 use crate::real::histories::leaks::OURS;
 use crate::real::histories::picture::{Kv, Permission, Picture, Secret, User};
 
-/// What the program says about users.
+/// The `standby_users` section of etcd-syncer's status.
 #[derive(Clone, Debug)]
 pub(crate) struct Told {
-    /// Users whose password is not there, and why.
+    /// The users whose password was not replicated, with the reason.
     pub(crate) not_carried: BTreeMap<String, String>,
-    /// Role, key and range end, the latter two escaped.
+    /// The permissions that were not replicated: role, escaped key and escaped range end.
     permissions: BTreeSet<(String, String, String)>,
     pub(crate) pending: Option<String>,
     pub(crate) is_ours_taken: bool,
@@ -52,8 +52,8 @@ impl Told {
     }
 }
 
-/// One line for each key, lease, user or role that is not the same. Members up to 3.4 store hashes
-/// of their own.
+/// Returns one line for each key, lease, user or role that differs. Set `own_hashes` for a primary
+/// up to 3.4, whose members each compute their own password hashes.
 pub(crate) fn differences(
     primary: &Picture,
     standby: &Picture,
@@ -63,7 +63,7 @@ pub(crate) fn differences(
     let mut found = Vec::new();
     keys(&mut found, primary, &standby.keys);
     known(&mut found, primary, &standby.keys);
-    // The stream's own signal outlives the process by two seconds.
+    // The stream's signal lease outlives the instance by two seconds.
     let contact = Signal::LeaderContact.lease("test").0;
     if standby.leases.keys().any(|lease| *lease != contact) {
         found.push(format!("leases on the standby: {:?}", standby.leases));
@@ -94,10 +94,10 @@ pub(crate) fn differences(
     found
 }
 
-/// What a standby holds, our own keys too.
+/// The keys of a standby, including the reserved ones.
 type Content = BTreeMap<Bytes, Kv>;
 
-/// The keys are the primary's, and have no lease.
+/// Checks that the standby has the primary's keys and values, without leases.
 fn keys(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
     let primary = foreign(&primary.keys).map(|(key, kv)| (key, (&kv.value, 0)));
     let standby = foreign(standby).map(|(key, kv)| (key, (&kv.value, kv.lease)));
@@ -109,7 +109,7 @@ fn foreign(keys: &Content) -> impl Iterator<Item = (&Bytes, &Kv)> {
     keys.iter().filter(move |(key, _)| !is_ours(key))
 }
 
-/// The ledger knows of each key what the primary stores of it, and each lease with its keys.
+/// Checks that the ledger has the primary's metadata for every key, and every lease with its keys.
 fn known(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
     let record = |key: &[u8]| standby.get(key).map(|record| record.value.clone());
     let state = match ledger("test", record) {
@@ -129,7 +129,7 @@ fn known(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
     each(found, "known key", &theirs.collect(), &ours.collect());
     let theirs = primary.leases.iter().map(|(id, (ttl, _))| {
         let keys = primary.attached.get(id).into_iter().flatten();
-        // These members allow shorter ones, and the program cannot know that.
+        // These members allow shorter TTLs than the default minimum, which etcd-syncer cannot know.
         let ttl = (*ttl).max(DEFAULT_LEASE_TTL_MIN);
         (*id, (ttl, keys.map(|key| &key[..]).collect::<Vec<_>>()))
     });
@@ -145,8 +145,9 @@ fn known(found: &mut Vec<String>, primary: &Picture, standby: &Content) {
     each(found, "known lease", &theirs.collect(), &ours.collect());
 }
 
-/// Replays the standby's revisions, as far as it still has them: each holds what the primary had
-/// at the entry that the checkpoint of that revision names. Also says how many were compared.
+/// Checks prefix consistency: each uncompacted revision of the standby must match the primary at
+/// the index in that revision's checkpoint. Returns the number of revisions compared, and the
+/// differences.
 pub(crate) fn on_the_way(
     judge: &mut Judge,
     log: &[Committed],
@@ -173,7 +174,7 @@ pub(crate) fn on_the_way(
         let upto = usize::try_from(checkpoint.index.0)?;
         ensure!(upto <= log.len(), "the checkpoint is ahead of the log");
         if fed < upto && judge.feed_all(&log[fed..upto])?.is_some() {
-            // What it did with that, a caller may know.
+            // The caller checks how etcd-syncer handled the undecidable entry.
             break;
         }
         if judge.tally.disagreements.contains_key("FormerRecord") {
@@ -197,7 +198,7 @@ pub(crate) fn on_the_way(
     Ok((compared, Vec::new()))
 }
 
-/// Roles, and whether a password can let the user in.
+/// Each user's roles and `no_password` option.
 fn users(picture: &Picture) -> BTreeMap<String, (Vec<String>, bool)> {
     let users = picture.users.iter().filter(|(name, _)| *name != OURS);
     users
@@ -205,20 +206,21 @@ fn users(picture: &Picture) -> BTreeMap<String, (Vec<String>, bool)> {
         .collect()
 }
 
-/// What is stored is the same, unless each member makes a hash of its own.
+/// Checks that the stored hashes are equal, unless each member computes its own.
 fn password(name: &str, primary: &User, standby: &User, own_hashes: bool) -> Option<String> {
     let (Secret::Exactly(a), Secret::Exactly(b)) = (&primary.password, &standby.password) else {
         return None;
     };
     let is_hash = |hash: &Bytes| hash.starts_with(b"$2");
-    // Where nobody can log in, nobody can on the standby with what is stored there; 3.4 stores what
-    // is set for a user without a password all the same.
+    // A user who cannot log in to the primary has an unusable password on the standby. 3.4 stores a
+    // password even for a `no_password` user.
     let is_nobodys = primary.no_password || (a.is_empty() && is_hash(b));
     let is_another = own_hashes && is_hash(a) && is_hash(b);
     (a != b && !is_nobodys && !is_another).then(|| format!("user {name}: another password"))
 }
 
-/// What the roles allow, without those of root, which may do everything anyway.
+/// The access that each role grants. Permissions of the root role are ignored, as it allows
+/// everything.
 fn roles(
     picture: &Picture,
     without: Option<&Told>,

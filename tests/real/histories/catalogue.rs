@@ -1,8 +1,8 @@
-//! Entries without effect and entries that look like it, one after the other on real members: how
-//! many entries each request makes, and whether the keyspace and users move, as etcd says and as
-//! we resolve it.
+//! Sends real members a catalogue of requests that have no effect, or only appear to have none. For
+//! each, checks the number of entries and the change of the KV and auth revisions, both as etcd
+//! reports them and as the resolver computes them.
 //!
-//! Not made by clients here, since none can: those in `crafted`.
+//! The entries that no client can propose are in `crafted`.
 
 use std::time::{Duration, Instant};
 
@@ -19,19 +19,19 @@ use crate::real::histories::rows::{Part, Row, Who, parts};
 use crate::real::histories::rpc::{self, Answer, Connection};
 use crate::real::histories::wal::Log;
 
-/// What a member said before and after a row.
+/// A member's metrics before and after a row.
 struct Seen {
     name: &'static str,
     before: Gauges,
     after: Gauges,
 }
 
-/// One member and those who talk to it.
+/// A cluster, and a client of its first member.
 struct Stage {
     cluster: Cluster,
     connection: Connection,
     seen: Vec<Seen>,
-    /// The token that each user got last.
+    /// Each user's latest token.
     tokens: std::collections::BTreeMap<&'static str, String>,
 }
 
@@ -87,7 +87,7 @@ impl Stage {
         self.connection.send(request, token.as_deref()).await
     }
 
-    /// The first member, once nothing is under way anywhere.
+    /// The first member's metrics, once all members have applied all committed entries.
     async fn at_rest(&self) -> Result<Gauges> {
         let started = Instant::now();
         let mut last = None;
@@ -149,8 +149,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Resolves the log as the first member applied it, and compares at every row and at the end;
-    /// then the others, at the end.
+    /// Resolves each member's log with that member's view, and compares the final state. For the
+    /// first member, also compares before and after every row.
     async fn judge(mut self, part: &Part) -> Result<()> {
         for member in 0..part.members {
             self.cluster.stop(member).await?;
@@ -215,6 +215,6 @@ async fn catalogue(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_row() -> Result<()> {
+async fn each_row_has_the_expected_effect() -> Result<()> {
     on(&[Version::V3_6], catalogue).await
 }

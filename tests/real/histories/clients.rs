@@ -1,4 +1,5 @@
-//! Clients at work on a cluster: which credentials they use, and what they keep in mind.
+//! Concurrent clients that send random requests to a cluster, with their credentials and shared
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -11,29 +12,29 @@ use tokio::sync::RwLock;
 use crate::real::histories::generate::{Generator, PASSWORDS, Seen, USERS};
 use crate::real::histories::rpc::{self, Answer, Connection};
 
-/// What all clients know.
+/// The state shared by all clients.
 pub(crate) struct Shared {
     members: Vec<Connection>,
     revision: AtomicI64,
     compact: AtomicI64,
-    /// Every token that a user ever got, with the number of changes of users and roles before it.
+    /// Every token issued to each user, with the number of auth changes that preceded it.
     tokens: Mutex<BTreeMap<&'static str, Vec<(String, u64)>>>,
-    /// The password that was right last.
+    /// Each user's last working password.
     passwords: Mutex<BTreeMap<&'static str, &'static str>>,
-    /// Changes of users and roles that were made.
+    /// The number of successful auth changes.
     changes: AtomicU64,
-    /// What the last login said.
+    /// Whether auth was enabled according to the latest responses.
     is_auth_on: AtomicBool,
-    /// Revisions that deleted a key and put it again; a compaction there destroys it.
+    /// Revisions that deleted and re-put a key. A compaction at such a revision destroys the key.
     reputs: Mutex<BTreeSet<i64>>,
     /// Set while no alarm may be raised.
     pub(crate) hushed: AtomicBool,
-    /// Requests are made while this is read; who writes it has the cluster for itself.
+    /// Clients take the read lock for each request, so the write lock pauses them all.
     pub(crate) turn: RwLock<()>,
     pub(crate) counts: Mutex<BTreeMap<String, u64>>,
 }
 
-/// Revisions that may still be on their way to a client.
+/// An upper bound for the number of revisions whose responses are still in flight.
 const IN_FLIGHT: i64 = 25;
 
 impl Shared {
@@ -64,7 +65,7 @@ impl Shared {
         }
     }
 
-    /// Sends a request with a token or without, to the member with this number.
+    /// Sends a request to the given member, with an optional token.
     pub(crate) async fn send(
         &self,
         member: usize,
@@ -102,7 +103,7 @@ impl Shared {
         Ok(answer)
     }
 
-    /// Logs in with any of the passwords that are ever set; true if one is right.
+    /// Tries every password that the tests use. Returns true if one works.
     pub(crate) async fn login(&self, member: usize, user: &'static str) -> Result<bool> {
         let last = lock(&self.passwords).get(user).copied();
         let others = PASSWORDS
@@ -135,7 +136,7 @@ impl Shared {
         Ok(false)
     }
 
-    /// The token that a user got last, or one before it.
+    /// The user's latest token for `age` 0, or an older one.
     fn token(&self, user: &str, age: usize) -> Option<String> {
         let tokens = lock(&self.tokens);
         let tokens = tokens.get(user)?;
@@ -143,28 +144,28 @@ impl Shared {
         tokens.get(at).map(|(token, _)| token.clone())
     }
 
-    /// Every token that anybody got.
+    /// All tokens issued to any user.
     pub(crate) fn tokens(&self) -> Vec<String> {
         let tokens = lock(&self.tokens);
         let all = tokens.values().flatten();
         all.map(|(token, _)| token.clone()).collect()
     }
 
-    /// Whether users or roles were changed since the user got a token.
+    /// Whether users or roles have changed since the user's latest token was issued.
     fn is_outdated(&self, user: &str) -> bool {
         let tokens = lock(&self.tokens);
         let last = tokens.get(user).and_then(|tokens| tokens.last());
         last.is_none_or(|(_, changes)| *changes < self.changes.load(Ordering::Relaxed))
     }
 
-    /// Sends a request as root, who logs in for it if auth is on.
+    /// Sends a request as root, logging in first if auth is enabled.
     pub(crate) async fn as_root(&self, member: usize, request: &Request) -> Result<Answer> {
         let logged_in = self.login(member, "root").await?;
         let token = logged_in.then(|| self.token("root", 0)).flatten();
         self.send(member, request, token.as_deref()).await
     }
 
-    /// Clears every alarm, as far as root may.
+    /// Clears all alarms, if root is able to.
     pub(crate) async fn clear_alarms(&self, member: usize) -> Result<()> {
         let alarm = |action, member_id, alarm| Request {
             alarm: Some(etcdpb::AlarmRequest {
@@ -183,7 +184,7 @@ impl Shared {
         Ok(())
     }
 
-    /// False for a compaction that may hit a revision of [`Shared::reputs`].
+    /// False for a compaction that may hit a revision in [`Shared::reputs`].
     fn is_harmless(&self, request: &Request) -> bool {
         let Some(compaction) = &request.compaction else {
             return true;
@@ -204,7 +205,7 @@ fn is_reput(request: &Request) -> bool {
     })
 }
 
-/// True for what changes users or roles if it is done.
+/// True for a request that changes users or roles if it succeeds.
 fn is_admin(request: &Request) -> bool {
     let r = request;
     r.auth_disable.is_some()
@@ -223,7 +224,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no client panics")
 }
 
-/// Makes `count` requests one after the other.
+/// Sends `count` requests sequentially.
 pub(crate) async fn work(
     shared: Arc<Shared>,
     mut generator: Generator,
@@ -255,7 +256,7 @@ pub(crate) async fn work(
     Ok(())
 }
 
-/// Whose token the request gets, and whether it is a fresh one.
+/// Picks the user for a request, and a fresh or stale token of that user.
 async fn credentials(
     shared: &Shared,
     generator: &mut Generator,
@@ -271,7 +272,8 @@ async fn credentials(
         15..18 => USERS[3],
         _ => "root",
     };
-    // A token while auth is off is refused by some releases, and then nothing gets into the log.
+    // Some versions reject a token while auth is disabled, and the request then never reaches the
+    // log.
     if !shared.is_auth_on.load(Ordering::Relaxed) && generator.chance(90) {
         return Ok(None);
     }

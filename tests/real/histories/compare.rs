@@ -1,4 +1,4 @@
-//! Whether two pictures are of the same primary.
+//! Compares the resolved state with a member's database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -8,10 +8,10 @@ use bytes::Bytes;
 use crate::real::histories::judge::Judge;
 use crate::real::histories::picture::{Kv, Permission, Picture, Secret};
 
-/// What is different, at most so many lines of it; none if nothing is.
+/// The maximum number of differences to report.
 const SHOWN_MAX: usize = 25;
 
-/// Compares what was resolved with what a member has in its database.
+/// Returns one line for each difference between the resolved state and the member's database.
 pub(crate) fn differences(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec<String>> {
     let ours = judge.picture()?;
     let mut found = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) fn differences(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec
     Ok(found)
 }
 
-/// Compares the revisions that were resolved before a halt.
+/// Compares only the revisions that were resolved before a halt.
 pub(crate) fn prefix(judge: &Judge, theirs: &Picture) -> anyhow::Result<Vec<String>> {
     let ours = judge.picture()?;
     let upto = |line: &(Option<i64>, String)| line.0.is_none_or(|r| r <= ours.revision);
@@ -107,7 +107,7 @@ fn each<K: Ord + Debug, V: Debug>(
     }
 }
 
-/// In the stored order, but for keys whose order is not known.
+/// Compares permissions in their stored order, except for keys whose order is unknown.
 fn roles(found: &mut Vec<String>, ours: &Picture, theirs: &Picture) {
     let all: BTreeSet<&String> = ours.roles.keys().chain(theirs.roles.keys()).collect();
     for name in all {
@@ -127,7 +127,7 @@ fn roles(found: &mut Vec<String>, ours: &Picture, theirs: &Picture) {
     }
 }
 
-/// Every revision that is still in the database.
+/// Compares every revision that has not been compacted.
 fn history(ours: &Picture, theirs: &Picture) -> Vec<(Option<i64>, String)> {
     let mut found = Vec::new();
     let all: BTreeSet<i64> = ours
@@ -155,7 +155,7 @@ fn history(ours: &Picture, theirs: &Picture) -> Vec<(Option<i64>, String)> {
         for key in keys {
             let same = match (a.get(key), b.get(key)) {
                 (Some(a), Some(b)) => a == b,
-                // It was put and deleted again within the entry.
+                // The entry put a new key and deleted it again.
                 (None, Some(None)) => !was_live(&ours.history, key, revision),
                 _ => false,
             };

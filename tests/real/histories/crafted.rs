@@ -1,5 +1,5 @@
-//! Entries that no client can propose, or not at will, given to real members: those of the
-//! catalogue, those on which members crash, and those that etcd 3.5 takes as the clock has it.
+//! Injects entries that clients cannot propose, or not reliably, into real members: catalogue rows,
+//! entries that crash members, and entries whose result in etcd 3.5 depends on timing.
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
@@ -13,11 +13,11 @@ use crate::real::histories::judge::{Fed, Judge, View};
 use crate::real::histories::raw;
 use crate::real::histories::requests::*;
 
-/// Auth revision of a header.
+/// The auth revision of a header.
 #[derive(Clone, Copy)]
 enum At {
     Now,
-    /// So many changes ago.
+    /// This many auth changes ago.
     Before(u64),
     Never,
 }
@@ -49,7 +49,7 @@ fn root(name: &'static str, request: Request, effect: bool) -> Entry {
     entry(name, "root", At::Now, request, effect)
 }
 
-/// Root, and u who may do anything with k to l.
+/// Creates root, and a user u with read and write access from k to l.
 fn begin() -> Vec<Entry> {
     [
         user_add("root", "p"),
@@ -66,7 +66,7 @@ fn begin() -> Vec<Entry> {
     .into()
 }
 
-/// Rows of the catalogue, by number, with the reason why no client makes them.
+/// Catalogue rows, by number. The comments give the reason why a client cannot produce them.
 fn rows(version: Version) -> Vec<Entry> {
     let is_3_4 = version == Version::V3_4;
     let is_3_7 = version == Version::V3_7;
@@ -81,7 +81,7 @@ fn rows(version: Version) -> Vec<Entry> {
     let unreadable = all(vec![put("k8", "").op(), range("secret", 0).op()]).ask();
     let mut rows = begin();
     rows.extend([
-        // 13 and 38: it takes a member that did not propose.
+        // 13 and 38: need a member that did not propose the entry.
         root("13 top-level range in the future", future, !is_3_7),
         entry(
             "38 range that may not be read",
@@ -90,17 +90,17 @@ fn rows(version: Version) -> Vec<Entry> {
             unreadable,
             !is_3_7,
         ),
-        // 21: it takes seconds until the leader repeats itself.
+        // 21: the leader takes seconds to repeat a revoke.
         nobody("corrupt", alarm(1, 1, 2), true),
     ]);
-    // Up to 3.5 an alarm takes the checks away.
+    // Up to 3.5, an alarm disables permission checks.
     rows.extend([
         root("21 expiry", revoke(1), false),
         root("21 expiry again", revoke(1), false),
         root("clear", alarm(2, 1, 2), true),
         root("21 expiry at last", revoke(1), true),
         root("21 a late one", revoke(1), false),
-        // 22 and 43: chance, when many change users and put at the same time.
+        // 22 and 43: need a race between an auth change and a write.
         root("a lease", grant(2, 3000), true),
         root("a key", leased("k2", 2).ask(), true),
         root("a change", role_add("x"), true),
@@ -125,11 +125,11 @@ fn rows(version: Version) -> Vec<Entry> {
             delete("k1", "").ask(),
             false,
         ),
-        // 23: checkpoints come every five minutes, if they are switched on.
+        // 23: lease checkpoints are only written every five minutes, if they are enabled.
         root("a lease", grant(3, 3000), true),
         root("23 checkpoint", checkpoint(3, 1000), false),
         root("23 checkpoint of no lease", checkpoint(4, 1000), false),
-        // 41: certificates without a name, or with that of no user.
+        // 41: need a certificate with an empty or unknown common name.
         entry(
             "41 put without a name",
             "",
@@ -151,17 +151,17 @@ fn rows(version: Version) -> Vec<Entry> {
             role_add("y"),
             false,
         ),
-        // 28 and 27: the API takes them, but 3.4 not all.
+        // 28 and 27: the API accepts these, but not all of them in 3.4.
         root("28 none for a member", alarm(1, 5, 0), is_3_4),
         root("unknown action", alarm(7, 5, 1), false),
-        // What the API refuses, and members do.
+        // Requests that the API rejects before they reach the log.
         root("lease 0", grant(0, 3000), false),
         root("value and keeping the value", both.ask(), false),
         root("a key to keep the value of", put("k1", "kept").ask(), true),
         root("two puts of a key", twice, true),
         root("delete and put of a key", reput, true),
         root("a range alone", range("k", 0).ask(), false),
-        // As other releases than this one propose them.
+        // Requests in the form that other versions propose.
         root("clear password", password("u", "q", ""), true),
         root(
             "clear password and hash",
@@ -172,7 +172,7 @@ fn rows(version: Version) -> Vec<Entry> {
     rows
 }
 
-/// What is compared and what is not defined.
+/// Compares with ordering operators, mismatched operands, and undefined operators and targets.
 fn compares() -> Vec<Entry> {
     let compare = |result, target, operand| etcdpb::Compare {
         result,
@@ -264,7 +264,7 @@ async fn applied_alike(version: Version, entries: &[Entry]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_that_no_client_makes() -> Result<()> {
+async fn injected_rows_are_resolved_as_etcd_applies_them() -> Result<()> {
     for version in Version::ALL {
         applied_alike(version, &rows(version)).await?;
         applied_alike(version, &compares()).await?;
@@ -272,14 +272,14 @@ async fn rows_that_no_client_makes() -> Result<()> {
     Ok(())
 }
 
-/// An entry on which members of some releases crash.
+/// An entry that crashes the members of some versions.
 struct Poison {
     name: &'static str,
     first: Vec<Request>,
     last: Request,
     crashing: &'static [Version],
-    /// Releases that understand it do nothing on it, so it does no harm to pass over it: who
-    /// crashes must be upgraded.
+    /// The entry has no effect in the versions that understand it, so the resolver can safely skip
+    /// it. A member that crashes must be upgraded.
     is_empty: bool,
 }
 
@@ -348,7 +348,7 @@ fn poison() -> Vec<Poison> {
     ]
 }
 
-/// What a release came with that older ones do not know.
+/// Requests that newer versions introduced and older ones do not know.
 fn later() -> Vec<Poison> {
     let empty = |name, last, crashing| Poison {
         name,
@@ -407,12 +407,12 @@ async fn crashes(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_crash_where_we_say_so() -> Result<()> {
+async fn members_crash_on_the_predicted_entries() -> Result<()> {
     on(&[Version::V3_5, Version::V3_6], crashes).await
 }
 
-/// From 3.5.3 to 3.5.33 a member may see a record of the requester that is older than the last
-/// change. With all entries in one batch, and what ends batches among them, it always does.
+/// From 3.5.3 to 3.5.33, a member may read a stale record of the requesting user. It always does if
+/// the entries are applied in one go and the right ones among them commit the backend batch.
 fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
     let setup = |requests: Vec<Request>| -> Vec<Entry> {
         let requests = requests.into_iter();
@@ -429,7 +429,7 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
     ]);
     deleted.push(root("u gets role root", give_role("u", "root"), true));
     deleted.push(root("u is deleted", user_delete("u"), true));
-    // Deleting a role or enabling auth ends a batch; each batch must have a user in it.
+    // Deleting a role or enabling auth commits the backend batch. Each batch must write a user.
     let mut behind = setup(vec![
         role_add("r"),
         role_add("x"),
@@ -447,7 +447,7 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn former_records_are_seen_by_3_5() -> Result<()> {
+async fn stale_user_records_are_read_by_3_5() -> Result<()> {
     for version in Version::ALL {
         let mut bench = Bench::start(version).await?;
         for (user, first, last) in former_records() {
@@ -475,8 +475,8 @@ async fn former_records_are_seen_by_3_5() -> Result<()> {
                 Fed::Halted(problem) => matches!(problem, ResolveProblem::MembersDisagree(_)),
             };
             let is_old = version == Version::V3_5;
-            // What the record that is current says, or what the former one says. A member forgets that
-            // one every 100 ms, and a busy machine may take so long between two entries.
+            // The result follows either the current record or the stale one. A member drops the
+            // stale record every 100 ms, and a busy machine may take that long between two entries.
             let mut attempts = if is_old { 1..=10 } else { 1..=1 };
             let is_expected = loop {
                 let Outcome::Applied { picture, .. } = bench.apply(&all).await? else {
@@ -495,8 +495,8 @@ async fn former_records_are_seen_by_3_5() -> Result<()> {
     Ok(())
 }
 
-/// Etcd issue 22376: of a key that is deleted and put again, a compaction at that revision leaves
-/// nothing on disk.
+/// etcd issue 22376: if a revision deletes and re-puts a key, a compaction at that revision removes
+/// the key from disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
     for version in Version::ALL {

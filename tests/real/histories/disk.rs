@@ -1,16 +1,16 @@
-//! Reads the database file of a member that is stopped, independently of the program.
+//! Reads the bbolt database of a stopped member, without using etcd-syncer's own reader.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 
-/// A bbolt file, as its newest complete transaction left it.
+/// A bbolt file as of its last complete transaction.
 pub(crate) struct Database {
     file: Bytes,
     page_bytes: usize,
     root: usize,
-    /// Where the part that means something ends.
+    /// The offset after the last page in use.
     end: usize,
 }
 
@@ -47,12 +47,12 @@ impl Database {
         })
     }
 
-    /// The file without what lies behind its last page.
+    /// The file without the unused space after its last page.
     pub(crate) fn trimmed(&self) -> Bytes {
         self.file.slice(..self.end)
     }
 
-    /// The pairs of a bucket in ascending order, none if there is no such bucket.
+    /// The key-value pairs of a bucket in ascending order; empty if the bucket does not exist.
     pub(crate) fn bucket(&self, name: &str) -> Result<Pairs> {
         let mut buckets = Vec::new();
         self.walk(self.root, &mut buckets)?;

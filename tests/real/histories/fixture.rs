@@ -1,20 +1,21 @@
-//! Logs in `fixtures/entries`, each with what a member held after it, as text.
+//! The text format of the files in `fixtures/entries`: a log, and a member's contents after
+//! applying it.
 //!
-//! A line is a word and what belongs to it; bytes are hexadecimal, `-` for none. Lines that are not
-//! there are not compared: only keys and the revision are in every file.
+//! Each line is a keyword followed by its fields. Bytes are hexadecimal, or `-` if empty. Only the
+//! keys and the revision are in every file; anything omitted is not compared.
 //!
 //! | line | fields |
 //! | --- | --- |
-//! | `voters` | how many members vote; without it the log is seen as its one member applied it |
-//! | `ttl-min` | the smallest TTL of leases in seconds, 2 without it |
-//! | `halt` | the entry that must not be resolved |
-//! | `revision`, `compact` | of the keyspace |
+//! | `voters` | the number of voters; 1 by default |
+//! | `ttl-min` | the minimum lease TTL in seconds; 2 by default |
+//! | `halt` | the index at which the resolver must halt |
+//! | `revision`, `compact` | the current and the compact revision |
 //! | `key` | key, create revision, mod revision, version, lease, value |
 //! | `lease` | id, TTL, remaining TTL |
 //! | `auth` | `on` or `off`, auth revision |
-//! | `user` | name, 1 if it has no password, what is stored for one, roles |
+//! | `user` | name, 1 for `no_password`, stored password, roles |
 //! | `role` | name |
-//! | `permission` | role, type, key, range end, in the stored order |
+//! | `permission` | role, type, key, range end; in stored order |
 //! | `alarm` | member, type |
 //! | `entry` | index, term, type, data |
 
@@ -30,7 +31,7 @@ use crate::real::histories::compare;
 use crate::real::histories::judge::{Judge, View};
 use crate::real::histories::picture::{Kv, Picture, Secret, User};
 
-/// A log with what came of it.
+/// A log and its expected result.
 #[derive(Clone, Debug)]
 pub(crate) struct Fixture {
     pub(crate) voters: usize,
@@ -38,7 +39,7 @@ pub(crate) struct Fixture {
     pub(crate) halt: Option<u64>,
     pub(crate) log: Vec<Committed>,
     pub(crate) picture: Picture,
-    /// Users, roles, leases and alarms are there.
+    /// Whether the fixture includes users, roles, leases and alarms.
     is_whole: bool,
 }
 
@@ -54,7 +55,7 @@ impl Fixture {
         }
     }
 
-    /// Writes the file, with `about` at its top.
+    /// Writes the file, with `about` as a header comment.
     pub(crate) fn write(&self, path: &Path, about: &str) -> Result<()> {
         let mut text = String::new();
         for line in about.lines() {
@@ -200,7 +201,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// What is wrong with what we resolve of the log.
+    /// Resolves the log, and returns the differences from the expected result.
     pub(crate) fn check(mut self, release: &str) -> Result<Vec<String>> {
         let mut judge = Judge::new(release, View::Voters(self.voters), self.ttl_min)?;
         let halted = judge.feed_all(&self.log)?;
@@ -224,7 +225,7 @@ impl Fixture {
                 ..ours.clone()
             };
         }
-        // Only what is left of it is in the file.
+        // The file contains only the final state, not the history.
         self.picture.history.clone_from(&ours.history);
         compare::differences(&judge, &self.picture)
     }

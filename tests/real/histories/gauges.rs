@@ -1,10 +1,9 @@
-//! What a member says of itself without being asked for a user.
+//! Reads a member's progress from `/metrics`, which needs no credentials.
 
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::{Cluster, http_get};
 
-/// Some of a member's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gauges {
     pub(crate) has_leader: bool,

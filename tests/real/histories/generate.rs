@@ -1,31 +1,31 @@
-//! Random requests of every kind.
+//! Generates random requests of every kind, for both injected logs and client histories.
 
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
 use fastrand::Rng;
 
-/// What requests may be like.
+/// Which kinds of requests are generated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
-    /// The minor release.
+    /// The minor version of etcd.
     pub(crate) minor: u32,
-    /// They go into the log as they are, so they may be what no client can propose.
+    /// The requests are injected into the WAL, so they may be ones that no client can propose.
     pub(crate) is_raw: bool,
-    /// Ranges at the top level of Txns, on which members may disagree.
+    /// Top-level Ranges in Txns, on which members may disagree.
     pub(crate) top_ranges: bool,
-    /// Txns that delete a key and put it again.
+    /// Txns that delete and re-put a key.
     pub(crate) reputs: bool,
     /// Alarms are raised and cleared.
     pub(crate) alarms: bool,
-    /// Some values are large, so that space runs out.
+    /// Some values are large, so that the quota is exceeded.
     pub(crate) large_values: bool,
-    /// Permissions for inverted ranges and for ranges of one begin.
+    /// Permissions with an inverted range, an empty key or an undefined type.
     pub(crate) odd_permissions: bool,
-    /// Empty passwords, and hashes that clients send.
+    /// Empty passwords, and hashes sent by clients.
     pub(crate) odd_passwords: bool,
 }
 
-/// What a request can refer to.
+/// The latest known revisions, which requests refer to.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) revision: i64,
@@ -44,12 +44,12 @@ pub(crate) const KEYS: [&[u8]; 9] = [
 ];
 pub(crate) const USERS: [&str; 4] = ["root", "u", "v", "w"];
 const ROLES: [&str; 4] = ["root", "r", "s", "t"];
-/// They begin like nothing else, and so does most of [`VALUES`]: where one is shown it is found.
+/// The passwords and most [`VALUES`] have distinctive prefixes, so that leaks can be found.
 pub(crate) const PASSWORDS: [&str; 3] = ["Zx9-p0", "Zx9-p1", "Zx9-p2"];
 const VALUES: [&[u8]; 5] = [b"Kq7-1", b"Kq7-2", b"Kq7-3", b"Kq7-30", b"\xff"];
-/// bcrypt hashes of nothing in particular, in base64.
+/// Dummy bcrypt hashes, in base64.
 const HASHES: [&str; 3] = ["JDJhJDA0JGFiYw==", "JDJiJDA0JGRlZmc=", ""];
-/// A range end that is no end.
+/// The range end that means "all keys from the start key".
 const OPEN: &[u8] = &[0];
 
 impl Generator {
@@ -62,7 +62,7 @@ impl Generator {
         }
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `of_hundred` percent.
     pub(crate) fn chance(&mut self, of_hundred: u32) -> bool {
         self.rng.u32(0..100) < of_hundred
     }
@@ -126,7 +126,7 @@ impl Generator {
             ignore_value: self.chance(12),
             ignore_lease: self.chance(12),
         };
-        // Together only in a raw entry, and there rarely.
+        // Only injected entries combine an ignore flag with the field that it ignores, and rarely.
         let may_both = self.style.is_raw && self.chance(10);
         if put.ignore_value && !may_both {
             put.value = Bytes::new();
@@ -163,7 +163,7 @@ impl Generator {
         }
     }
 
-    /// One of the last revisions.
+    /// A recent revision.
     pub(super) fn revision_near(&mut self) -> i64 {
         (self.seen.revision - self.rng.i64(0..15)).max(0)
     }
@@ -185,7 +185,7 @@ impl Generator {
             775..790 if self.style.is_raw => {
                 request.lease_checkpoint = Some(self.lease_checkpoint());
             }
-            // Each of them makes tokens old.
+            // Auth changes make tokens stale, so clients send fewer of them.
             _ if self.style.is_raw || self.chance(45) => self.admin(&mut request),
             _ => request.put = Some(self.put()),
         }
@@ -209,7 +209,7 @@ impl Generator {
             1 => 9_000_000_001,
             2 => -5,
             3 => 0,
-            // In a raw history nothing may expire by itself: it is too short for that.
+            // Short TTLs are only for client histories: no lease may expire during an injected log.
             4..10 if !self.style.is_raw => self.rng.i64(1..5),
             _ => 3000 + self.rng.i64(0..100),
         };
@@ -228,23 +228,23 @@ impl Generator {
 
     pub(crate) fn alarm(&mut self) -> etcdpb::AlarmRequest {
         let mut alarm = etcdpb::AlarmRequest {
-            // Cleared more often than raised.
+            // Alarms are cleared more often than raised.
             action: self.pick(&[0, 1, 1, 1, 2, 2, 2, 2, 2, 2]),
             member_id: self.pick(&[0, 1, 1]),
             alarm: self.pick(&[1, 1, 1, 2, 2]),
         };
         if self.chance(4) {
             alarm.alarm = 0;
-            // With member 0 it crashes 3.4.
+            // Type NONE with member 0 crashes 3.4.
             alarm.member_id = 1;
         }
         alarm
     }
 
-    /// A request about users, roles or whether they matter.
+    /// A request for users or roles, or one that enables or disables auth.
     fn admin(&mut self, request: &mut Request) {
         let name = self.pick(&USERS[..]).to_owned();
-        // Rarely what takes root's power away: little would be left to see.
+        // Rarely lock out root, since most later requests would then be rejected.
         let user = if name == "root" && self.chance(80) {
             "u".to_owned()
         } else {
@@ -346,12 +346,14 @@ impl Generator {
         change
     }
 
-    /// Whether to leave a user's password out; rarely root's, without whom little is left to see.
+    /// Whether to omit a user's password. Rare for root, without whom most requests would be
+    /// rejected.
     fn is_odd(&mut self, name: &str) -> bool {
         self.style.odd_passwords && self.chance(if name == "root" { 3 } else { 25 })
     }
 
-    /// As a member proposes it, and rarely as an older one does, or nobody.
+    /// The password fields as a member from 3.5 proposes them; rarely as 3.4 does, or as no member
+    /// would.
     fn hashed(&mut self) -> (String, String) {
         let hash = self.pick(&HASHES).to_owned();
         match self.rng.u32(0..20) {

@@ -1,5 +1,5 @@
-//! A member alone in its cluster that is given a log: it applies what no client can propose, each
-//! entry as a member that did not propose it.
+//! Injects entries into the WAL of a single member, including entries that no client can propose.
+//! The member applies each of them as a non-proposer.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -17,12 +17,12 @@ use crate::real::histories::picture::Picture;
 use crate::real::histories::wal::Log;
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(30);
-/// After this a member has written what it applied before.
+/// The time after which a member has committed its backend batch.
 const BATCH_INTERVAL: Duration = Duration::from_millis(150);
-/// Entries that a member adds when it starts: one that opens its term, one with its name.
+/// The entries that a member adds when it starts: an empty one for its term, and its attributes.
 const OF_START: u64 = 2;
 
-/// The smallest TTL that members with [`FLAGS`] give: three half election timeouts, rounded up.
+/// The minimum lease TTL under [`FLAGS`]: 1.5 election timeouts, rounded up.
 pub(crate) const LEASE_TTL_MIN: i64 = 1;
 pub(crate) const FLAGS: [&str; 3] = [
     "--heartbeat-interval=20",
@@ -30,20 +30,19 @@ pub(crate) const FLAGS: [&str; 3] = [
     "--bcrypt-cost=4",
 ];
 
-/// What came of a log.
+/// The result of injecting a log.
 pub(crate) enum Outcome {
-    /// The member applied it.
     Applied {
         log: Vec<Committed>,
         picture: Box<Picture>,
     },
-    /// The member crashed on it; the end of what it wrote.
+    /// The member crashed. Contains the end of its output.
     Crashed(String),
 }
 
 pub(crate) struct Bench {
     cluster: Cluster,
-    /// Files of a member that did nothing yet.
+    /// The files of a freshly started member.
     template: Vec<(PathBuf, Bytes)>,
     log: Log,
 }
@@ -53,7 +52,7 @@ impl Bench {
         Self::start_with(version, None).await
     }
 
-    /// The same, whose logs begin with the addition of a learner at this URL.
+    /// Like `start`. If `learner` is set, every log begins by adding a learner with that peer URL.
     pub(crate) async fn start_with(version: Version, learner: Option<&str>) -> Result<Self> {
         let mut cluster = Cluster::builder(version)
             .no_fsync()
@@ -94,12 +93,12 @@ impl Bench {
         &self.log.entries
     }
 
-    /// Gives the entries to a fresh member, and stops it when it has applied them.
+    /// Injects the entries into a fresh member, and stops it once it has applied them.
     pub(crate) async fn apply(&mut self, requests: &[Request]) -> Result<Outcome> {
         self.apply_for(requests, Duration::ZERO).await
     }
 
-    /// The same, and leaves the member some time for what it does in the background.
+    /// Like `apply`, but first lets the member run for `rest`, for its background work.
     pub(crate) async fn apply_for(
         &mut self,
         requests: &[Request],
@@ -115,8 +114,8 @@ impl Bench {
         Ok(Outcome::Applied { log, picture })
     }
 
-    /// Gives the entries to a fresh member, which goes on; the last entry that it applied, or how it
-    /// crashed.
+    /// Injects the entries into a fresh member and leaves it running. Returns the last applied
+    /// index, or the member's output if it crashed.
     pub(crate) async fn serve(&mut self, requests: &[Request]) -> Result<Result<u64, String>> {
         let dir = self.cluster.data_dir(0)?.to_owned();
         std::fs::remove_dir_all(&dir)?;
@@ -136,10 +135,10 @@ impl Bench {
         Ok(crash.map_or(Ok(last), Err))
     }
 
-    /// Stops the member, and says where its data is.
+    /// Stops the member and returns its data directory.
     pub(crate) async fn stop(&mut self) -> Result<PathBuf> {
         if self.release()?.starts_with("3.4.") {
-            // It may end before it has written its last batch.
+            // 3.4 may exit before it has committed its last backend batch.
             tokio::time::sleep(BATCH_INTERVAL).await;
         }
         self.cluster.stop(0).await?;

@@ -1,4 +1,5 @@
-//! Resolves a whole log from its first entry on, as one observer of the primary.
+//! Runs the resolver over a whole log, from its first entry, and records the results for comparison
+//! with real members.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +13,25 @@ use etcd_syncer::pipeline::resolve::{
 
 use crate::real::histories::picture::{Kv, Picture};
 
-/// Whose way of applying entries is resolved.
+/// Whose view of the entries is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum View {
-    /// The reference of a primary with so many voters.
+    /// The majority's view, in a cluster with this many voters.
     Voters(usize),
-    /// This member's own: it proposed some entries, and not the others.
+    /// The view of the member with this id, which proposed only some of the entries.
     Member(u64),
 }
 
-/// Counts over entries.
+/// Statistics of the resolved entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
-    /// By kind and outcome; `effect`, or the reason for none.
+    /// Counts by request kind and outcome, which is `effect` or the reason for having none.
     pub(crate) entries: BTreeMap<(&'static str, &'static str), u64>,
-    /// Entries that members may take differently, by cause.
+    /// Entries that members may apply differently, by cause.
     pub(crate) disagreements: BTreeMap<String, u64>,
     /// Entries that needed values.
     pub(crate) reads: u64,
-    /// Entries that ended a history, by what could not be told.
+    /// Entries that halted the resolver, by reason.
     pub(crate) halts: BTreeMap<String, u64>,
 }
 
@@ -48,7 +49,7 @@ impl Tally {
         self.reads += other.reads;
     }
 
-    /// Entries with and without effect.
+    /// The numbers of entries with and without effect.
     pub(crate) fn sums(&self) -> (u64, u64) {
         let sum = |effect: bool| {
             let counted = self.entries.iter();
@@ -63,25 +64,25 @@ impl Tally {
 
 const EFFECT: &str = "effect";
 
-/// What came of an entry.
+/// The result of resolving one entry.
 #[derive(Debug)]
 pub(crate) enum Fed {
     Taken(Box<Resolved>),
     Halted(ResolveProblem),
 }
 
-/// A resolver with what a standby would hold, and a memory of everything.
+/// A resolver, together with the values that a standby would contain and the complete history.
 #[derive(Clone)]
 pub(crate) struct Judge {
     state: PrimaryState,
     view: View,
-    /// What remains of leases is in the database.
+    /// Whether this version stores the remaining TTL of leases in its database.
     pub(crate) stores_remaining: bool,
     values: BTreeMap<Bytes, Bytes>,
     history: BTreeMap<i64, BTreeMap<Bytes, Option<Kv>>>,
-    /// By revision, the entry that made it.
+    /// For each revision, the index of the entry that created it.
     pub(crate) made_by: BTreeMap<i64, u64>,
-    /// By entry: revision, compact revision and auth revision after it.
+    /// For each index, the revision, compact revision and auth revision after that entry.
     pub(crate) marks: BTreeMap<u64, (i64, i64, u64)>,
     pub(crate) tally: Tally,
 }
@@ -118,12 +119,12 @@ impl Judge {
         &self.state
     }
 
-    /// What a standby would hold.
+    /// The keys and values that a standby would contain.
     pub(crate) fn values(&self) -> &BTreeMap<Bytes, Bytes> {
         &self.values
     }
 
-    /// Goes on by the rules of another release.
+    /// Switches to the rules of another version.
     pub(crate) fn set_release(&mut self, release: &str) -> Result<()> {
         self.state.set_rules(rules(release)?);
         self.stores_remaining = stores_remaining(release);
@@ -134,7 +135,8 @@ impl Judge {
         Picture::of_state(&self.state, &self.values, &self.history)
     }
 
-    /// True if the next entry has another result under `release` than under the newest known one.
+    /// True if the next entry has a different result under `release` than under the newest known
+    /// version.
     pub(crate) fn is_doubtful(&self, release: &str, next: &Committed) -> Result<bool> {
         let own = Version::parse(release).context("no release")?;
         let newest = Version::new(3, 7, 0).last_known().context("no 3.7")?;
@@ -143,7 +145,7 @@ impl Judge {
         Ok(matches!(both.feed(next)?, Fed::Halted(_)))
     }
 
-    /// Feeds entries until one halts; says which.
+    /// Feeds entries until one halts, and returns that entry's index.
     pub(crate) fn feed_all(&mut self, log: &[Committed]) -> Result<Option<u64>> {
         for committed in log {
             if let Fed::Halted(problem) = self.feed(committed)? {
@@ -155,7 +157,6 @@ impl Judge {
         Ok(None)
     }
 
-    /// Feeds the entry that comes next.
     pub(crate) fn feed(&mut self, committed: &Committed) -> Result<Fed> {
         let entry = entry::decode(committed)?;
         if let View::Member(id) = self.view {
@@ -256,7 +257,7 @@ impl Judge {
     }
 }
 
-/// Before 3.6 only if a flag says so.
+/// Before 3.6, etcd only stores the remaining TTL if a flag enables it.
 fn stores_remaining(release: &str) -> bool {
     !release.starts_with("3.4.") && !release.starts_with("3.5.")
 }

@@ -1,4 +1,4 @@
-//! Values that are larger than a client takes by default.
+//! Tests values that exceed a gRPC client's default message size limit.
 
 use std::time::Duration;
 
@@ -34,11 +34,11 @@ async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
     let large = ["--max-request-bytes=100000000"];
     let cluster = || Cluster::builder(Version::V3_6).no_fsync().extra_args(large);
     let (primary, standby) = tokio::try_join!(cluster().start(), cluster().start())?;
-    // The entry is larger than the receive buffer, too.
+    // The entry also exceeds the receive buffer.
     let options = ["--standby-timeout=30s", "--receive-bytes-max=33554432"];
     let syncer = attach(&primary, &standby, &options).await?;
     let installed = syncer.installations()?;
-    // Without the time limit of the harness.
+    // This client does not have the harness's timeout.
     let mut kv = Client::connect(primary.client_endpoints(), None).await?;
     let value = vec![b'm'; 65 << 20];
     kv.put("large", value.clone(), None).await?;

@@ -1,4 +1,4 @@
-//! Whether anything that the program wrote holds what it must not show.
+//! Searches everything that etcd-syncer wrote for passwords, hashes, tokens and values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,19 +9,19 @@ use etcd_syncer::pipeline::reserved;
 
 use crate::real::histories::disk::Database;
 
-/// Our own user of the standby.
+/// etcd-syncer's user on the standby.
 pub(crate) const OURS: &str = "etcd-syncer";
 pub(crate) const OUR_WORD: &str = "Vb7-our-own-word";
 
-/// What passwords, values, hashes and large values begin with.
+/// The prefixes of the tests' passwords, values, hashes and large values.
 const BEGINNINGS: [&str; 6] = ["Zx9-", "Kq7-", "Vb7-", "$2a$", "$2b$", "vvvvvvvvvvvv"];
-/// All tokens of a kind begin alike.
+/// The length of the token prefix to search for. All tokens of one kind start alike.
 const TOKEN_CHARS: usize = 18;
 
-/// By place, what is there.
+/// The collected output, by location.
 pub(crate) type Shown = BTreeMap<String, Vec<u8>>;
 
-/// Takes in all files of a folder.
+/// Collects all files under a directory.
 pub(crate) fn of_folder(folder: &Path, shown: &mut Shown) -> Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
@@ -34,7 +34,7 @@ pub(crate) fn of_folder(folder: &Path, shown: &mut Shown) -> Result<()> {
     Ok(())
 }
 
-/// Takes in all that a stopped standby still has of our own keys, also what is history.
+/// Collects etcd-syncer's reserved keys from a stopped standby, including their old revisions.
 pub(crate) fn of_standby(data_dir: &Path, shown: &mut Shown) -> Result<()> {
     let database = Database::read(&data_dir.join("member/snap/db"))?;
     let mut ours = Vec::new();
@@ -49,7 +49,7 @@ pub(crate) fn of_standby(data_dir: &Path, shown: &mut Shown) -> Result<()> {
     Ok(())
 }
 
-/// One line for each secret in each place.
+/// Returns one line for each secret found in each location.
 pub(crate) fn find(shown: &Shown, tokens: &[String]) -> Vec<String> {
     let mut secrets = BTreeSet::new();
     for word in BEGINNINGS {
@@ -71,10 +71,10 @@ pub(crate) fn find(shown: &Shown, tokens: &[String]) -> Vec<String> {
     found
 }
 
-/// As it is, in base64, in hexadecimal and as a list of numbers.
+/// The word as plain text, base64, hexadecimal and a list of numbers.
 fn forms(word: &str) -> [String; 4] {
     let bytes = word.as_bytes();
-    // The last digit depends on what follows.
+    // The last base64 digit depends on the following bytes.
     let whole = base64::encode(bytes);
     let digits = bytes.len() * 8 / 6;
     let numbers: Vec<String> = bytes.iter().map(u8::to_string).collect();

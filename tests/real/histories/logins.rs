@@ -1,4 +1,4 @@
-//! Who can log in with what.
+//! Checks that the same users and passwords can log in to the primary and to the standby.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,13 @@ use etcd_syncer::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
 use crate::real::histories::generate::{PASSWORDS, USERS};
 use crate::real::histories::rpc::{Answer, Connection};
 
-/// For a user and a password, whether they fit.
+/// For each user and password, whether the login succeeds.
 pub(crate) type Logins = BTreeMap<(&'static str, &'static str), bool>;
 
 const ATTEMPTS: usize = 20;
 
-/// Tries every password with every user, and what is nobody's; none if auth is off.
+/// Tries every user with every test password, an empty one and a wrong one. Returns `None` if auth
+/// is disabled.
 pub(crate) async fn of(endpoints: &[String]) -> Result<Option<Logins>> {
     let mut logins = Logins::new();
     for user in USERS {
@@ -52,8 +53,8 @@ async fn fits(endpoints: &[String], name: &str, password: &str) -> Result<Option
     bail!("no answer to a login as {name}")
 }
 
-/// Whoever can log in on the primary can on the standby and the other way round; nobody can whose
-/// password was not carried.
+/// A login must succeed on the standby exactly if it does on the primary, except that it must fail
+/// if the user's password was not replicated.
 pub(crate) fn differences(
     primary: &Logins,
     standby: &Logins,

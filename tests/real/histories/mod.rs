@@ -1,20 +1,21 @@
-//! The resolver against real etcd of every release: random histories of everything but plain keys,
-//! the catalogue of entries without effect, and the logs that once showed a fault.
+//! Tests the resolver against real etcd of every supported version, with random histories of all
+//! request kinds, a catalogue of entries without effect, and recorded logs that once exposed a bug.
 //!
-//! | module | what it does |
+//! | module | purpose |
 //! | --- | --- |
-//! | [`generate`], [`txn`] | random requests |
-//! | [`inject`], [`raw`] | gives a log of them to a member, entry by entry as they are |
-//! | [`rpc`], [`clients`], [`api`] | has clients make a history, while leaders are killed |
-//! | [`wal`], [`disk`], [`picture`] | reads what a stopped member has: its log, its database |
-//! | [`judge`], [`compare`] | resolves the log, and compares |
-//! | [`pair`] | has the program carry a history to a standby |
-//! | [`carried`], [`logins`], [`leaks`] | looks at the standby, and at what was shown |
-//! | [`rerun`] | does that with a log, the same each time |
-//! | [`large_value`] | has the program compare what no default client reads |
-//! | [`shrink`], [`fixture`] | cuts a log that shows a fault, and keeps it |
+//! | [`generate`], [`txn`] | generate random requests |
+//! | [`inject`], [`raw`] | append requests directly to a member's WAL |
+//! | [`rpc`], [`clients`], [`api`] | send requests as clients, while leaders are killed |
+//! | [`wal`], [`disk`], [`picture`] | read the WAL and the database of a stopped member |
+//! | [`judge`], [`compare`] | resolve a log, and compare the result with the database |
+//! | [`pair`] | replicate a history to a standby with etcd-syncer |
+//! | [`carried`], [`logins`], [`leaks`] | check the standby, and search all output for secrets |
+//! | [`rerun`] | replicate a recorded log deterministically |
+//! | [`large_value`] | replicate and compare values above the default gRPC limits |
+//! | [`shrink`], [`fixture`] | minimize a failing log, and save it |
 //!
-//! `ETCD_SYNCER_TEST_SEED=7` repeats one history, `ETCD_SYNCER_TEST_MINUTES=10` is a long run.
+//! `ETCD_SYNCER_TEST_SEED=7` repeats one history, and `ETCD_SYNCER_TEST_MINUTES=10` makes a long
+//! run.
 
 mod api;
 mod budget;

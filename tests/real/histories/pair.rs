@@ -1,5 +1,5 @@
-//! A random history on a real primary, and the real program that carries it to a real standby,
-//! while the program and the standby are killed now and then.
+//! Replicates a random history from a real primary to a real standby with the etcd-syncer binary,
+//! while etcd-syncer and members of the standby are killed at random.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,40 +26,40 @@ use crate::real::histories::rpc::Answer;
 use crate::real::histories::verdict::{Report, Verdict};
 use etcd_syncer::pipeline::entry::Committed;
 
-/// What is between two clusters; all of it follows from a seed.
+/// The setup of one run, derived entirely from a seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
     pub(crate) history: Plan,
     pub(crate) to: Version,
     standby_members: usize,
     joins: Joins,
-    /// How often the program is killed and started again.
+    /// How often etcd-syncer is killed and restarted.
     kills: usize,
-    /// How often a member of the standby is.
+    /// How often a member of the standby is killed and restarted.
     pub(crate) standby_kills: usize,
-    /// Whether the last thing is to enable auth, so that everybody can log in.
+    /// Whether auth is enabled at the end, so that logins can be compared.
     enables: bool,
     tokens: Tokens,
-    /// How often the leader of the primary hands over.
+    /// How often the primary's leadership is transferred.
     transfers: usize,
-    /// Whether the primary has a user with the name of ours on the standby.
+    /// Whether the primary has a user with the name that etcd-syncer uses on the standby.
     is_taken: bool,
-    /// Whether the standby keeps its history, of which then every revision is compared.
+    /// Whether the standby is never compacted, so that all of its revisions are compared.
     keeps_history: bool,
 }
 
-/// What the standby gives to who logs in.
+/// The kind of auth token that the standby issues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tokens {
-    /// Valid as long as they are used.
+    /// Simple tokens, which stay valid while in use.
     Simple,
-    /// Gone when they were not used for a second.
+    /// Simple tokens that expire after one second without use.
     Short,
-    /// Old with each change of users and roles.
+    /// JWTs, which become stale with every auth change.
     Signed,
 }
 
-/// When the program comes.
+/// When etcd-syncer starts replicating.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Joins {
     First,
@@ -67,32 +67,32 @@ enum Joins {
     Midway,
 }
 
-/// The program's user in the primary, which may read all keys.
+/// etcd-syncer's user on the primary, which may read all keys.
 const READER: &str = "reader";
 const SOON: Duration = Duration::from_secs(30);
-/// A lease whose revoke had no answer comes again only after two minutes.
+/// The time limit for the standby to catch up, including recovery from killed members.
 const ARRIVED_WITHIN: Duration = Duration::from_secs(180);
-/// Before its end 3.4 may not write its last batch otherwise.
+/// The delay before stopping a member, without which 3.4 may not commit its last backend batch.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(250);
 
-/// What came of it.
+/// The result of one run.
 pub(crate) struct Outcome {
     pub(crate) report: Report,
-    /// What the standby has that the primary has not, or lacks, or what was shown.
+    /// Differences between the standby and the primary, and leaked secrets.
     pub(crate) found: Vec<String>,
-    /// Up to which entry the standby is.
+    /// The index in the standby's checkpoint.
     pub(crate) index: u64,
-    /// Logins that were tried on both sides.
+    /// The number of logins that were tried on both sides.
     pub(crate) logins: usize,
     pub(crate) not_carried: usize,
-    /// Revisions of the standby that were held against what the primary had then.
+    /// The number of standby revisions that were compared with the primary's state at the time.
     pub(crate) compared: usize,
     pub(crate) keys: usize,
     pub(crate) snapshots: usize,
     pub(crate) notes: Vec<&'static str>,
 }
 
-/// What is known of the program and the standby before they end.
+/// What was observed of etcd-syncer and the standby before they were stopped.
 struct Seen {
     status: Value,
     found: Vec<String>,
@@ -104,12 +104,12 @@ impl Pair {
     pub(crate) fn new(version: Version, seed: u64, requests: usize) -> Self {
         let mut history = Plan::new(version, seed, requests);
         let mut rng = Rng::with_seed(seed ^ 0x5eed);
-        // Members that disagree leave nothing to compare with.
+        // If the members disagree, there is no single state to compare with.
         let agree = history.style.minor == 7 || history.members == 1 && rng.u32(0..3) == 0;
         history.style.top_ranges &= agree;
         history.is_cut = version != Version::V3_4 && rng.u32(0..3) == 0;
         if history.is_cut && history.members > 1 {
-            // A member that falls behind gets a snapshot too, and has no whole log to judge by.
+            // A lagging member would also get a snapshot, and its log would then be incomplete.
             history.kills = 0;
         }
         let near = [
@@ -137,7 +137,8 @@ impl Pair {
         }
     }
 
-    /// With alarms, from a patch release that the program does not know, and may ask.
+    /// A run with alarms, on a patch version that etcd-syncer does not know. etcd-syncer gets
+    /// credentials to query the primary.
     pub(crate) fn of_unknown_patch(version: Version, seed: u64, requests: usize) -> Self {
         let mut pair = Self::new(version, seed, requests);
         pair.history.is_unknown_patch = true;
@@ -158,7 +159,7 @@ impl Pair {
         Ok(standby)
     }
 
-    /// Makes the history, and says what is different on the standby when it has arrived.
+    /// Generates the history, waits until it is replicated, and checks the standby.
     pub(crate) async fn run(&self) -> Result<Outcome> {
         let folder = tempfile::tempdir()?;
         let standby = self.start_standby(folder.path());
@@ -238,7 +239,7 @@ impl Pair {
         self.judge(report, &standby, seen, &shared.tokens())
     }
 
-    /// Kills the program and members of the standby at random moments.
+    /// Kills etcd-syncer and members of the standby at random moments.
     async fn disturb(&self, syncer: &mut Syncer, standby: &mut Cluster) -> Result<()> {
         let mut rng = Rng::with_seed(self.history.seed ^ 0xd15);
         if self.joins == Joins::Midway {
@@ -264,7 +265,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Has the leader of the primary hand over to another member now and then, if that is allowed.
+    /// Transfers the primary's leadership at random moments, if the request is permitted.
     async fn hand_over(&self, endpoints: Vec<String>) -> Result<()> {
         let mut rng = Rng::with_seed(self.history.seed ^ 0xa5);
         for _ in 0..self.transfers.min(self.history.members - 1) {
@@ -282,7 +283,8 @@ impl Pair {
             let Some(to) = ids.get(rng.usize(0..ids.len().max(1))).copied() else {
                 continue;
             };
-            // Only the leader does, and none that is killed meanwhile.
+            // Only the leader accepts the request, and only if it has not been killed in the
+            // meantime.
             for mut client in clients {
                 let moved = client.move_leader(to);
                 let _refused = tokio::time::timeout(Duration::from_secs(1), moved).await;
@@ -291,7 +293,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Waits until everything is on the standby, and looks at both sides.
+    /// Waits until the standby has caught up, and compares the logins on both sides.
     async fn settle(
         &self,
         primary: &Cluster,
@@ -364,7 +366,7 @@ impl Pair {
             let fed = usize::try_from(judge.state().position().index.0)?;
             let rest = &report.log[fed..];
             if why.contains("is newer than this version") {
-                // 3.5 and the newest release differ under alarms, also in entries without keys.
+                // 3.5 and the newest version differ under alarms, even for entries without keys.
                 let is_named = |it: &Committed| why.contains(&format!("entry {} (", it.index));
                 let named = rest.iter().position(is_named).context(why.to_owned())?;
                 let is_reached = judge.feed_all(&rest[..named])?.is_none();
@@ -419,7 +421,7 @@ impl Pair {
         })
     }
 
-    /// What should have been carried and is said not to be.
+    /// Returns the items that are reported as not replicated without a valid reason.
     fn unfounded(&self, told: &Told) -> Vec<String> {
         let mut found = Vec::new();
         for (user, why) in &told.not_carried {
@@ -452,7 +454,7 @@ fn program(primary: &Cluster, standby: &Cluster, folder: &Path) -> Result<Syncer
         .data_dir(&folder.join("data")))
 }
 
-/// Waits until a cluster knows its version: before it takes no hashes.
+/// Waits until the cluster version is set. Until then, the cluster is not sent password hashes.
 pub(crate) async fn versioned(cluster: &Cluster, version: Version) -> Result<()> {
     let wanted = format!("\"etcdcluster\":\"{version}.");
     let address = cluster.client_address(0)?;
@@ -468,7 +470,7 @@ async fn pause(rng: &mut Rng, millis_max: u64) {
     tokio::time::sleep(Duration::from_millis(rng.u64(0..millis_max))).await;
 }
 
-/// Waits until the standby has what this entry did, or the stream halts before.
+/// Waits until the entry at `index` is replicated or the stream halts, and returns the status.
 pub(crate) async fn arrive(syncer: &mut Syncer, index: u64, has_users: bool) -> Result<Value> {
     let what = format!("entry {index} is on the standby");
     let status = syncer.wait_status(&what, ARRIVED_WITHIN, |status| {
@@ -492,7 +494,7 @@ async fn shown(syncer: &Syncer) -> Result<leaks::Shown> {
     Ok(shown)
 }
 
-/// Gives root what auth needs, as far as anybody still may.
+/// Tries to restore the root user and enable auth, if root cannot log in.
 async fn enable_again(shared: &Shared) -> Result<()> {
     if shared.login(0, "root").await? {
         return Ok(());
@@ -508,7 +510,7 @@ async fn enable_again(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-/// The end of the program's log, without what only a developer of it wants to know.
+/// The end of etcd-syncer's log, without debug and trace lines.
 fn tail(syncer: &Syncer) -> String {
     let log = syncer.log().unwrap_or_default();
     let is_said = |line: &&str| !line.contains(" TRACE ") && !line.contains(" DEBUG ");

@@ -1,4 +1,5 @@
-//! What a primary holds besides its log: as its database file says, and as we resolved it.
+//! The contents of a member in a comparable form, built either from its database file or from the
+//! resolved state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +11,7 @@ use prost::Message as _;
 
 use crate::real::histories::disk::Database;
 
-/// A key with everything that etcd stores of it.
+/// A key's value and metadata, as etcd stores them.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Kv {
     pub(crate) created: i64,
@@ -38,12 +39,12 @@ impl std::fmt::Debug for Kv {
     }
 }
 
-/// What is stored for a password.
+/// The stored form of a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Secret {
-    /// These bytes, which may be none.
+    /// Exactly these bytes, which may be empty.
     Exactly(Bytes),
-    /// A hash that each member makes itself.
+    /// Any hash, because each member computes its own.
     SomeHash,
 }
 
@@ -60,7 +61,7 @@ pub(crate) type Permission = (i32, Bytes, Bytes);
 /// Everything that is compared. `compact` is -1 before the first compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Picture {
-    /// The last entry in it, as far as the member wrote that down; ours has none.
+    /// The member's stored consistent index; 0 for a resolved state.
     pub(crate) index: u64,
     pub(crate) revision: i64,
     pub(crate) compact: i64,
@@ -72,11 +73,11 @@ pub(crate) struct Picture {
     pub(crate) auth_revision: u64,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) roles: BTreeMap<String, Vec<Permission>>,
-    /// Keys of a role whose permissions are in an order that depends on the build of etcd.
+    /// The roles and keys whose permission order depends on the build of etcd.
     pub(crate) unordered: BTreeSet<(String, Bytes)>,
     pub(crate) alarms: BTreeSet<(u64, i32)>,
-    /// By revision, what it left of each key that it touched; None for gone. Only ours has those
-    /// that were compacted.
+    /// For each revision, the new state of every key that it touched; `None` if deleted. Only a
+    /// resolved state includes compacted revisions.
     pub(crate) history: BTreeMap<i64, BTreeMap<Bytes, Option<Kv>>>,
 }
 
@@ -147,7 +148,7 @@ struct StoredAlarm {
 }
 
 impl Picture {
-    /// What a member that is stopped has in its database.
+    /// Reads the database of a stopped member.
     pub(crate) fn of_database(data_dir: &Path) -> Result<Self> {
         let database = Database::read(&data_dir.join("member/snap/db"))?;
         let mut picture = Self::default();
@@ -235,7 +236,7 @@ impl Picture {
         }
     }
 
-    /// What we resolved, with the values that came along.
+    /// Converts a resolved state, with the values collected from its entries.
     pub(crate) fn of_state(
         state: &PrimaryState,
         values: &BTreeMap<Bytes, Bytes>,

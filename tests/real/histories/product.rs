@@ -1,4 +1,5 @@
-//! What the program itself reads out of a stopped member's files, held against the readers here.
+//! Checks etcd-syncer's own WAL and database readers against the independent readers of these
+//! tests.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,8 @@ use crate::real::histories::judge::{Judge, rules};
 use crate::real::histories::picture::Picture;
 use crate::real::histories::wal::Log;
 
-/// What is different between the log and the database as the program reads them, and as they are.
+/// Reads a stopped member's WAL and database with etcd-syncer's readers, and returns the
+/// differences from `log` and `judge`.
 pub(crate) fn differences(
     dir: &Path,
     release: &str,
@@ -64,7 +66,7 @@ pub(crate) fn differences(
             .into_iter()
             .map(|line| format!("by the program: {line}")),
     );
-    // Only what is still in the database can be known from it.
+    // The database only reveals re-puts above the compact revision.
     let compact = judge.state().position().compact_revision;
     let reputs = |of: &etcd_syncer::pipeline::resolve::PrimaryState| -> Vec<_> {
         let reputs = of.reputs().filter(|(revision, _)| *revision > compact);

@@ -1,4 +1,5 @@
-//! Random logs and random histories, short or by the minute.
+//! Tests the resolver with random injected logs and random client histories, in short or timed
+//! runs.
 
 use std::path::PathBuf;
 
@@ -16,7 +17,7 @@ use crate::real::histories::judge::Tally;
 use crate::real::histories::raw;
 use crate::real::histories::shrink::shrink;
 
-/// Entries of a log that is given to a member, and requests of a history.
+/// The length of an injected log. `REQUESTS` is the length of a client history.
 const ENTRIES: u64 = 500;
 const REQUESTS: u64 = 400;
 
@@ -54,7 +55,7 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
     Ok(())
 }
 
-/// Cuts a log that shows a fault, keeps it, and fails.
+/// Minimizes a failing log, saves it, and returns an error.
 async fn cut(bench: &mut Bench, seed: u64, requests: &[Request]) -> Result<()> {
     let short = shrink(requests, async |requests| {
         Ok(!raw::check(bench, requests).await?.0.is_empty())
@@ -72,11 +73,12 @@ async fn cut(bench: &mut Bench, seed: u64, requests: &[Request]) -> Result<()> {
     bail!("seed {seed}:\n{}", found.join("\n"))
 }
 
-/// Cuts the log of a history down, if it shows the fault when it is given to a member alone.
+/// Minimizes the log of a client history, if injecting it into a single member reproduces the
+/// failure.
 async fn cut_history(version: Version, seed: u64, log: &[Committed]) -> Result<Vec<String>> {
     let requests = log.iter().filter(|entry| entry.kind == 0);
     let requests = requests.filter_map(|entry| Request::decode(entry.data.clone()).ok());
-    // Those of a start name a member.
+    // Drop the attribute entries of member starts, which refer to the original members.
     let requests: Vec<Request> = requests
         .filter(|request| request.header.is_some() && request.cluster_member_attr_set.is_none())
         .collect();
@@ -134,7 +136,7 @@ pub(crate) fn found_at(release: &str, seed: &str) -> PathBuf {
     folder.join(format!("{release}-seed-{seed}.txt"))
 }
 
-/// Kinds with their outcomes, in a long run only.
+/// Prints the counts by request kind and outcome, only in a timed or verbose run.
 fn show(total: &Tally) {
     if setting("MINUTES").is_none() && setting("VERBOSE").is_none() {
         return;
@@ -153,13 +155,13 @@ fn show(total: &Tally) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logs() -> Result<()> {
+async fn injected_logs_are_resolved_as_etcd_applies_them() -> Result<()> {
     let logs = async |version| raw_logs(version, 2).await;
     on(&[Version::V3_4, Version::V3_7], logs).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn histories_on_one_release() -> Result<()> {
+async fn histories_on_one_version() -> Result<()> {
     let histories = async |version| {
         let what = format!("etcd {version}");
         histories(&what, 2, |seed, length| Plan::new(version, seed, length)).await
@@ -168,6 +170,6 @@ async fn histories_on_one_release() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn histories_over_upgrades() -> Result<()> {
+async fn histories_across_upgrades() -> Result<()> {
     histories("etcd 3.4 to 3.7", 1, Plan::with_upgrades).await
 }

@@ -1,4 +1,4 @@
-//! Random histories on a primary, and what the program makes of them on a standby.
+//! Replicates random histories and recorded logs with etcd-syncer, and checks the standby.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
         let length = usize::try_from(setting("OPERATIONS").unwrap_or(REQUESTS))?;
         let mut pair = plan(version, seed, length);
         if setting("SEED").or(setting("MINUTES")).is_none() {
-            // Behind a revoke that was lost with a member its lease rests for two minutes.
+            // Keep the default run short: standby members are only killed in seeded or timed runs.
             pair.standby_kills = 0;
         }
         println!("{pair:?}");
@@ -73,7 +73,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> Pair) -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn histories_are_carried() -> Result<()> {
+async fn histories_are_replicated() -> Result<()> {
     on(&[Version::V3_4, Version::V3_7], async |version| {
         Box::pin(pairs(version, Pair::new)).await
     })
@@ -81,9 +81,10 @@ async fn histories_are_carried() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn histories_of_an_unknown_patch_release_are_carried() -> Result<()> {
+async fn histories_of_an_unknown_patch_version_are_replicated() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        // Our 3.4 is far from the last one known, so under a later name it would be no patch of it.
+        // The tests' 3.4 binary is far older than the latest known patch, so it cannot pose as a
+        // newer one.
         if version == Version::V3_4 {
             return Ok(());
         }
@@ -92,9 +93,10 @@ async fn histories_of_an_unknown_patch_release_are_carried() -> Result<()> {
     .await
 }
 
-/// Every log in `fixtures/pairs`; the name of a file begins with the releases, as in `3.4-to-3.7-`.
+/// Replicates every log in `fixtures/pairs`. File names start with both versions, as in
+/// `3.4-to-3.7-`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kept_log_is_carried() -> Result<()> {
+async fn every_recorded_log_is_replicated() -> Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/pairs");
     let (mut count, mut wrong) = (0, Vec::new());
     for file in std::fs::read_dir(folder)? {

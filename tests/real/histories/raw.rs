@@ -1,4 +1,5 @@
-//! Random logs given to real members, compared with what we resolve of them.
+//! Generates random logs for injection into a real member, and compares the member's result with
+//! the resolver's.
 
 use anyhow::{Context, Result};
 use etcd_syncer::etcd::ids::{RaftIndex, Term};
@@ -12,12 +13,12 @@ use crate::real::histories::generate::{Generator, PASSWORDS, Seen, Style};
 use crate::real::histories::inject::{Bench, LEASE_TTL_MIN, Outcome};
 use crate::real::histories::judge::{Fed, Judge, Tally, View};
 
-/// A random log, and what generating it met.
+/// A random log, and the entries that were dropped while generating it.
 pub(crate) struct Made {
     pub(crate) requests: Vec<Request>,
-    /// Left out since members crash on them.
+    /// The number of entries dropped because they crash members.
     pub(crate) poison: u64,
-    /// Left out since they cannot be decided.
+    /// The reasons for entries dropped because they are undecidable.
     pub(crate) undecided: Vec<String>,
 }
 
@@ -38,8 +39,8 @@ pub(crate) fn style(release: &str, seed: u64) -> Style {
     }
 }
 
-/// Makes a log of `length` entries. They refer to what the ones before them did, so they are
-/// resolved as they are made.
+/// Generates a log of `length` entries. Each refers to the results of the earlier ones, so they are
+/// resolved as they are generated.
 pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
     let release = bench.release()?;
     let mut generator = Generator::new(seed, style(release, seed));
@@ -69,7 +70,7 @@ pub(crate) fn make(bench: &Bench, seed: u64, length: usize) -> Result<Made> {
         request.header = Some(header(&mut generator, judge.state().auth().revision(), id));
         let before = judge.clone();
         match judge.feed(&committed(&judge, &request))? {
-            // Which way it takes hangs on the clock; the judge goes on without it.
+            // The result depends on timing, so drop the entry and roll back.
             Fed::Taken(resolved) if is_by_the_clock(&resolved) => {
                 made.undecided
                     .push("a former record of the requester".to_owned());
@@ -108,7 +109,7 @@ pub(crate) fn with_id(request: &Request, id: u64) -> Request {
     }
 }
 
-/// Users and roles to begin with; without them most requests would do nothing.
+/// The initial users and roles, without which most requests would have no effect.
 pub(crate) fn prelude() -> Vec<Request> {
     use etcd_syncer::etcd::pb::etcdpb::*;
     let mut all = Vec::new();
@@ -187,8 +188,8 @@ fn header(generator: &mut Generator, auth_revision: u64, id: u64) -> RequestHead
     }
 }
 
-/// What is wrong with a log; nothing if the member holds what we resolve, or crashes where we say
-/// that it does, or if we cannot tell.
+/// Injects a log and returns the discrepancies. There are none if the member matches the resolved
+/// state, if it crashes where predicted, or if the log is undecidable.
 pub(crate) async fn check(bench: &mut Bench, requests: &[Request]) -> Result<(Vec<String>, Tally)> {
     let release = bench.release()?.to_owned();
     let mut judge = Judge::new(&release, View::Voters(3), LEASE_TTL_MIN)?;
@@ -223,7 +224,7 @@ pub(crate) async fn check(bench: &mut Bench, requests: &[Request]) -> Result<(Ve
     Ok((found, judge.tally))
 }
 
-/// A request in one line, without what is not set.
+/// Formats a request on one line, omitting unset fields.
 pub(crate) fn show(request: &Request) -> String {
     let whole = format!("{request:?}");
     let parts = whole.split(", ");
@@ -233,7 +234,7 @@ pub(crate) fn show(request: &Request) -> String {
         .replace("InternalRaftRequest { header: Some(RequestHeader ", "")
 }
 
-/// Prints each entry with what we make of it.
+/// Prints each entry with its resolved outcome.
 pub(crate) fn trace(bench: &Bench, requests: &[Request]) -> Result<()> {
     let mut judge = Judge::new(bench.release()?, View::Voters(3), LEASE_TTL_MIN)?;
     judge.feed_all(bench.head())?;

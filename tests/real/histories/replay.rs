@@ -1,4 +1,4 @@
-//! Every log in `fixtures/entries`.
+//! Resolves every recorded log in `fixtures/entries`, without running etcd.
 
 use std::path::{Path, PathBuf};
 
@@ -10,10 +10,10 @@ pub(crate) fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/entries")
 }
 
-/// The release is what the name of a file begins with. With `-unlike-` another follows, by whose
-/// rules the log must come to something else: so a switch between two patch releases is seen.
+/// A file name starts with the etcd version. If `-unlike-` and another version follow, that
+/// version's rules must give a different result, which tests a difference between two patches.
 #[test]
-fn every_kept_log_is_resolved_as_etcd_applied_it() -> Result<()> {
+fn every_recorded_log_is_resolved_as_etcd_applied_it() -> Result<()> {
     let mut count = 0;
     let mut wrong = Vec::new();
     for file in std::fs::read_dir(folder())? {

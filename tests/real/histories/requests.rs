@@ -1,11 +1,11 @@
-//! Requests in few words.
+//! Short constructors for the requests that the tests send.
 
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
 use etcd_syncer::etcd::pb::etcdpb::request_op::Request as Inner;
 use etcd_syncer::etcd::pb::etcdpb::{self, Compare, InternalRaftRequest as Request, RequestOp};
 
-/// A range end that is no end.
+/// The range end that means "all keys from the start key".
 pub(crate) const OPEN: &str = "\0";
 
 macro_rules! request {
@@ -110,7 +110,7 @@ pub(crate) fn is_absent(key: &str) -> Compare {
     }
 }
 
-/// What can stand in a transaction, or alone in an entry.
+/// A request that can be an operation of a transaction or an entry of its own.
 pub(crate) trait Ask: Sized {
     fn op(self) -> RequestOp;
     fn ask(self) -> Request;
@@ -158,7 +158,7 @@ pub(crate) fn checkpoint(id: i64, remaining_ttl: i64) -> Request {
     )
 }
 
-/// Action 0 get, 1 raise, 2 clear; type 1 no space, 2 corrupt.
+/// Actions: 0 GET, 1 ACTIVATE, 2 DEACTIVATE. Types: 1 NOSPACE, 2 CORRUPT.
 pub(crate) fn alarm(action: i32, member_id: u64, alarm: i32) -> Request {
     request!(
         alarm,
@@ -275,7 +275,7 @@ pub(crate) fn role_delete(role: &str) -> Request {
     )
 }
 
-/// Type 0 read, 1 write, 2 both.
+/// Types: 0 READ, 1 WRITE, 2 READWRITE.
 pub(crate) fn permit(role: &str, perm_type: i32, key: &str, end: &str) -> Request {
     let perm = etcdpb::Permission {
         perm_type,

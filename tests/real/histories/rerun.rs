@@ -1,5 +1,5 @@
-//! A log given to a member alone, and what the program makes of it on a standby: the same each
-//! time, so that a log which shows a fault can be cut down.
+//! Injects a log into a single member and replicates it to a standby with etcd-syncer. The run is
+//! deterministic, so a failing log can be minimized.
 
 use std::time::{Duration, Instant};
 
@@ -20,11 +20,11 @@ use crate::real::histories::random::found_at;
 use crate::real::histories::shrink::shrink;
 use crate::real::histories::wal::Log;
 
-/// How long a log is cut down at most.
+/// The time limit for minimizing a log.
 const CUT_WITHIN: Duration = Duration::from_secs(300);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The requests of a log, without those of members that start.
+/// The requests of a log, except for those that members propose when they start.
 pub(crate) fn requests(log: &[Committed]) -> Vec<Request> {
     let requests = log.iter().filter(|entry| entry.kind == 0);
     let requests = requests.filter_map(|entry| Request::decode(entry.data.clone()).ok());
@@ -33,8 +33,8 @@ pub(crate) fn requests(log: &[Committed]) -> Vec<Request> {
         .collect()
 }
 
-/// What is different on a standby that gets these entries, also from a process that is started
-/// again; and the whole log with what its member holds.
+/// Replicates the requests, restarting etcd-syncer once. Returns the differences on the standby,
+/// the complete log, and the primary's contents.
 pub(crate) async fn differences(
     from: Version,
     to: Version,
@@ -58,7 +58,7 @@ pub(crate) async fn differences(
     arrive(&mut syncer, last, false).await?;
     syncer.respawn()?;
     arrive(&mut syncer, last, false).await?;
-    // Users are looked at behind that, if there are any.
+    // Users, if there are any, are reconciled after that point.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let status = arrive(&mut syncer, last, false).await?;
     syncer.terminate()?;
@@ -85,8 +85,8 @@ pub(crate) async fn differences(
     Ok((found, log, picture))
 }
 
-/// Cuts a log down as far as time permits, if it shows its fault here, and keeps it; says what it
-/// did.
+/// If the log reproduces its failure here, minimizes it within the time limit and saves it. Returns
+/// a report.
 pub(crate) async fn cut(
     from: Version,
     to: Version,

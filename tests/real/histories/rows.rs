@@ -1,35 +1,36 @@
-//! The rows of the catalogue: what is sent, by whom, and how far that moves a member.
+//! The rows of the catalogue: a request, its user, and the expected change of a member's index and
+//! revisions.
 
 use etcd_syncer::etcd::pb::etcdpb::InternalRaftRequest as Request;
 
 use crate::harness::Version;
 use crate::real::histories::requests::*;
 
-/// Whose token a request gets.
+/// The token that a request is sent with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Who {
     Nobody,
-    /// This user's, who logs in for it.
+    /// A new token of this user.
     Fresh(&'static str),
-    /// The one that this user got last, whatever happened since.
+    /// This user's previous token, even if it is stale.
     Stale(&'static str),
 }
 
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// Sent before, and done.
+    /// Setup requests, which must succeed.
     pub(crate) first: Vec<(Who, Request)>,
     pub(crate) who: Who,
     pub(crate) request: Request,
-    /// Entries made, revisions of the keyspace, auth revisions.
+    /// The expected increase of the applied index, the KV revision and the auth revision.
     pub(crate) moves: (u64, i64, u64),
-    /// Whether the answer is that it was done.
+    /// Whether the request is expected to succeed.
     pub(crate) is_done: bool,
-    /// Sent afterwards, and done.
+    /// Cleanup requests, which must succeed.
     pub(crate) then: Vec<(Who, Request)>,
 }
 
-/// Rows that follow each other on one cluster.
+/// Rows that run in sequence on one cluster.
 pub(crate) struct Part {
     pub(crate) name: &'static str,
     pub(crate) members: usize,
@@ -37,7 +38,7 @@ pub(crate) struct Part {
     pub(crate) rows: Vec<Row>,
 }
 
-/// A row that is done, and makes an entry without effect.
+/// A row that succeeds, and adds an entry without changing a revision.
 fn idle(name: &'static str, request: Request) -> Row {
     Row {
         name,
@@ -50,7 +51,7 @@ fn idle(name: &'static str, request: Request) -> Row {
     }
 }
 
-/// A row that is refused when it is applied.
+/// A row that is rejected when it is applied.
 fn refused(name: &'static str, request: Request) -> Row {
     Row {
         is_done: false,
@@ -58,7 +59,7 @@ fn refused(name: &'static str, request: Request) -> Row {
     }
 }
 
-/// A row that is refused before it gets into the log.
+/// A row that is rejected before it reaches the log.
 fn kept_out(name: &'static str, request: Request) -> Row {
     Row {
         moves: (0, 0, 0),

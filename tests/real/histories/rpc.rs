@@ -1,4 +1,5 @@
-//! Sends requests as they are, so that every field can be set, and with any token.
+//! A minimal gRPC client that sends requests unmodified, so that tests can set any field and any
+//! token.
 
 use std::time::Duration;
 
@@ -19,18 +20,18 @@ const WITHIN: Duration = Duration::from_secs(4);
 #[derive(Clone)]
 pub(crate) struct Connection(Channel);
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
     Done(Bytes),
-    /// The member says that it was not done, and why.
+    /// The member rejected the request, with this message.
     Refused(String),
-    /// No answer, or one that leaves open whether it was done.
+    /// There was no response, or one that leaves open whether the request was applied.
     Unknown,
 }
 
 impl Connection {
-    /// Connects when the first request is made.
+    /// Connects lazily, on the first request.
     pub(crate) fn to(url: String) -> Result<Self> {
         let endpoint = Endpoint::from_shared(url)?.connect_timeout(Duration::from_secs(1));
         Ok(Self(endpoint.connect_lazy()))
@@ -75,7 +76,7 @@ fn is_certain(status: &Status) -> bool {
         Code::DeadlineExceeded,
         Code::Cancelled,
     ];
-    // It has no code of its own.
+    // This error has no gRPC code of its own.
     if status.message().contains("no password user") {
         return true;
     }
@@ -83,7 +84,7 @@ fn is_certain(status: &Status) -> bool {
     !no_space && !doubtful.contains(&status.code())
 }
 
-/// The method that takes the request that is set, and the request in bytes.
+/// The gRPC method for the request field that is set, and the encoded request.
 fn call(request: &Request) -> Result<(&'static str, Bytes)> {
     fn of(path: &'static str, body: &Option<impl Message>) -> Option<(&'static str, Bytes)> {
         let body = body.as_ref()?;
@@ -135,7 +136,7 @@ fn call(request: &Request) -> Result<(&'static str, Bytes)> {
     .with_context(|| format!("no client can send {request:?}"))
 }
 
-/// What most answers have in common.
+/// The header field that most responses share.
 #[derive(Clone, PartialEq, Message)]
 struct Headed {
     #[prost(message, optional, tag = "1")]
@@ -148,7 +149,7 @@ struct Header {
     revision: i64,
 }
 
-/// The revision in an answer's header, 0 for none.
+/// The revision in a response's header, or 0.
 pub(crate) fn revision(answer: &Bytes) -> i64 {
     let headed = Headed::decode(answer.clone()).unwrap_or_default();
     headed.header.map_or(0, |header| header.revision)
@@ -160,7 +161,7 @@ struct Token {
     token: String,
 }
 
-/// The token in the answer to an authentication.
+/// The token in an Authenticate response.
 pub(crate) fn token(answer: &Bytes) -> Result<String> {
     Ok(Token::decode(answer.clone())?.token)
 }
@@ -179,13 +180,13 @@ struct Alarm {
     kind: i32,
 }
 
-/// The alarms in the answer to a question for them.
+/// The alarms in an Alarm response.
 pub(crate) fn alarms(answer: &Bytes) -> Result<Vec<(u64, i32)>> {
     let alarms = Alarms::decode(answer.clone())?.alarms.into_iter();
     Ok(alarms.map(|alarm| (alarm.member, alarm.kind)).collect())
 }
 
-/// Bytes that are messages already.
+/// A codec that passes encoded messages through unchanged.
 struct Plain;
 
 impl Codec for Plain {

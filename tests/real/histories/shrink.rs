@@ -1,11 +1,11 @@
-//! Cuts a list that shows a fault down to a short one that still shows it.
+//! Minimizes a failing list of requests to a short one that still fails.
 
 use anyhow::Result;
 
-/// Removes ever smaller parts as long as `fails` says true of what is left.
+/// Removes ever smaller chunks for as long as `fails` returns true for the remainder.
 ///
 /// # Errors
-/// Those of `fails`.
+/// Propagates the errors of `fails`.
 pub(crate) async fn shrink<T: Clone>(
     whole: &[T],
     mut fails: impl AsyncFnMut(&[T]) -> Result<bool>,

@@ -1,4 +1,4 @@
-//! Random transactions.
+//! Generates random transactions, as part of `Generator`.
 
 use bytes::Bytes;
 use etcd_syncer::etcd::pb::etcdpb::compare::TargetUnion;
@@ -9,12 +9,12 @@ use crate::real::histories::generate::{Generator, KEYS};
 
 const LEVELS: usize = 3;
 
-/// What a transaction for the API may still touch: it refuses one that puts a key twice, or deletes
-/// and puts it, and most of those that it lets through otherwise crash members.
+/// The keys that a transaction sent through the API may still use. The API rejects two puts of a
+/// key, or a delete and a put, and most of the combinations that it misses crash members.
 struct Free {
     keys: Vec<&'static [u8]>,
-    /// Its puts may keep values and leases; then it deletes nothing, so that no put can find its
-    /// key gone, on which members crash.
+    /// Whether puts may use `ignore_value` and `ignore_lease`. The transaction then has no deletes,
+    /// because members crash if such a put finds its key deleted.
     keeps: bool,
 }
 
@@ -32,7 +32,7 @@ impl Generator {
         self.level(1, &mut Free { keys, keeps })
     }
 
-    /// One request, alone or nested: whether it is let through depends on nothing else.
+    /// A single request, possibly nested, so that its acceptance depends on nothing else.
     fn short(&mut self) -> TxnRequest {
         let request = match self.rng.u32(0..10) {
             0..6 => Inner::RequestPut(self.put()),
@@ -58,7 +58,7 @@ impl Generator {
         txn
     }
 
-    /// Deletes everything from a key on, and puts some of it again.
+    /// Deletes all keys from some key on, and puts some of them again.
     fn reput(&mut self) -> TxnRequest {
         let delete = DeleteRangeRequest {
             key: self.key(),
@@ -156,7 +156,7 @@ impl Generator {
             target_union: Some(operand),
             range_end,
         };
-        // An operand of another target or none, and what is not defined.
+        // Occasionally use a mismatched or missing operand, or an undefined target or operator.
         match self.rng.u32(0..100) {
             0..3 => compare.target = self.rng.i32(0..5),
             3 => compare.target_union = None,

@@ -1,5 +1,5 @@
-//! What is made of a history once its clients are done: each member's log is resolved as that
-//! member applied it, and held against its database.
+//! Checks a finished history: resolves each member's log with that member's view, and compares the
+//! result with its database.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,29 +15,29 @@ use crate::real::histories::picture::Picture;
 use crate::real::histories::product;
 use crate::real::histories::wal::Log;
 
-/// What came of a history.
+/// The result of checking a history.
 pub(crate) struct Report {
     pub(crate) release: String,
     pub(crate) found: Vec<String>,
     pub(crate) tally: Tally,
     pub(crate) answers: BTreeMap<String, u64>,
-    /// For a fixture: the longest log, and what its member holds.
+    /// The longest log, for writing a fixture. `pictures` has each member's contents.
     pub(crate) log: Vec<Committed>,
     pub(crate) pictures: Vec<Picture>,
 }
 
-/// What is known of a history besides its log.
+/// The facts about a history that are not in its log.
 pub(crate) struct Verdict {
-    /// Releases that members ran, each from behind this entry on.
+    /// The versions that the members ran, each with the index after which it applies.
     pub(crate) switches: Vec<(u64, String)>,
-    /// Members that were killed and started again.
+    /// For each member, whether it was killed and restarted.
     pub(crate) restarted: Vec<bool>,
-    /// How far all members got.
+    /// The index that all members have applied.
     pub(crate) applied: u64,
 }
 
 impl Verdict {
-    /// Stops all members, and compares.
+    /// Stops all members and checks each of them.
     pub(crate) async fn give(
         &self,
         cluster: &mut Cluster,
@@ -60,7 +60,7 @@ impl Verdict {
             let picture = Picture::of_database(dir)?;
             let view = View::Member(cluster.member_id(member)?);
             let (found, tally) = self.best(view, dir, &log, &picture)?;
-            // What a 3.4 member does again after a start is not in the log.
+            // A 3.4 member re-applies entries after a restart, which the log does not show.
             let again = self.is_3_4() && *restarted && self.restarted.len() > 1;
             let by_the_clock = tally.disagreements.contains_key("FormerRecord");
             if (again || by_the_clock) && !found.is_empty() {
@@ -96,8 +96,8 @@ impl Verdict {
         self.last_release().starts_with("3.4.")
     }
 
-    /// Compares with what is resolved up to where the member got. 3.4 does not write that down, so
-    /// there it is any entry from where it said that it was.
+    /// Resolves the log up to the member's last applied entry, and compares. 3.4 does not store
+    /// that index exactly, so every entry from its reported index on is tried.
     fn best(
         &self,
         view: View,
@@ -127,7 +127,7 @@ impl Verdict {
         Ok((nearest.context("no entry to compare at")?, judge.tally))
     }
 
-    /// Feeds up to this entry, by the rules of the release that it was applied by; true at a halt.
+    /// Resolves up to `upto`, each entry under the version that applied it. Returns true at a halt.
     fn feed(&self, judge: &mut Judge, log: &Log, upto: u64) -> Result<bool> {
         let mut fed = judge.state().position().index.0;
         for (from, release) in &self.switches {

@@ -1,5 +1,5 @@
-//! Reads the write-ahead log of a member that is stopped, and appends entries that no client can
-//! propose: a member alone in its cluster commits whatever its log holds.
+//! Reads the WAL of a stopped member, and appends entries that no client can propose. A
+//! single-member cluster commits whatever its WAL contains.
 
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
@@ -42,13 +42,13 @@ const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const CRC: i64 = 4;
 
-/// What the log of a member holds, from the first entry on.
+/// A member's WAL, from the first entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     pub(crate) entries: Vec<Committed>,
-    /// The last commit index that was written down; more may be committed.
+    /// The last recorded commit index. Later entries may also be committed.
     pub(crate) commit: u64,
-    /// The last file, and where its records end.
+    /// The last WAL file; `end` is the offset after its last record.
     pub(crate) file: PathBuf,
     pub(crate) end: u64,
     chain: u32,
@@ -127,12 +127,11 @@ impl Log {
         Ok(())
     }
 
-    /// The index of the last entry.
     pub(crate) fn last(&self) -> u64 {
         self.entries.last().map_or(0, |entry| entry.index.0)
     }
 
-    /// Writes normal entries behind the last one, in its term.
+    /// Appends normal entries, with the term of the last entry.
     pub(crate) fn append(&mut self, data: impl IntoIterator<Item = Bytes>) -> Result<()> {
         let mut frames = Vec::new();
         for data in data {

@@ -1,11 +1,12 @@
-//! Remembers the passwords set in the standby, which never reveals them.
+//! Remembers the passwords that the stream has set on the standby. etcd never returns a password or
+//! its hash, so `reconcile` relies on this record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AuthCall, FirstPassword, NewPassword};
 use crate::pipeline::resolve::{AuthState, DigestKey, Login, Password, User};
 
-/// The password that this stream set for each user of the standby, where it set one.
+/// For each standby user that this stream created or adopted, what is known about its password.
 #[derive(Clone, Debug, Default)]
 pub struct Given(BTreeMap<String, Told>);
 
@@ -15,23 +16,24 @@ struct Told {
     password: StandbyPassword,
 }
 
-/// A user's password in the standby.
+/// A user's password on the standby.
 #[derive(Clone, Debug)]
 pub(super) enum StandbyPassword {
-    /// This, which is never [`Password::None`] or an empty one.
+    /// This password, which is never [`Password::None`] or empty.
     Password(Password),
-    /// A random password, or none at all: the user cannot log in with it.
+    /// A random password or none, so the user cannot log in with a password.
     Unusable,
-    /// Unusable, while the primary has this one. A process that ended before it could say so may
-    /// have set a later one.
+    /// Unusable, while the primary has this password. An instance that exited before recording it
+    /// may have set a later password.
     Without(Password),
-    /// One of several, as an answer was lost.
+    /// Unknown, for example because a response was lost.
     Unsure,
 }
 
 impl Given {
-    /// The passwords set by earlier processes, if they brought the standby to `state`, which holds
-    /// digests only. The users in `not_carried` have a random password there.
+    /// Reconstructs the passwords that earlier instances set, assuming that they brought the
+    /// standby to `state`, which contains only digests. The users in `not_carried` have a random
+    /// password there.
     #[must_use]
     pub fn restored(state: &AuthState, not_carried: &BTreeSet<String>) -> Self {
         let users = state.users().iter();
@@ -45,13 +47,13 @@ impl Given {
         )
     }
 
-    /// True if the user was made or adopted by this stream.
+    /// True if this stream created or adopted the user.
     #[must_use]
     pub fn knows(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// Takes over a user that is there already. Its password is set anew.
+    /// Adopts a user that already exists on the standby. Its password will be set again.
     pub fn adopt(&mut self, name: &str, may_log_in: bool) {
         let password = StandbyPassword::Unsure;
         let told = Told {
@@ -61,7 +63,7 @@ impl Given {
         self.0.insert(name.to_owned(), told);
     }
 
-    /// Notes a call that was done.
+    /// Records a call that succeeded.
     pub fn note(&mut self, call: &AuthCall) {
         match call {
             AuthCall::AddUser { name, first } => {
@@ -90,10 +92,10 @@ impl Given {
         }
     }
 
-    /// Notes a call that was done or not.
+    /// Records a call whose outcome is unknown.
     pub fn doubt(&mut self, call: &AuthCall) {
         match call {
-            // The user of that name may be another one than before.
+            // The name may now refer to a different user.
             AuthCall::AddUser { name, .. } | AuthCall::DeleteUser { name } => {
                 self.0.remove(name);
             }
@@ -115,13 +117,14 @@ impl Given {
         }
     }
 
-    /// True if the user was made by this stream, and the way it is wanted.
+    /// True if this stream created the user with the wanted `no_password` option, which etcd cannot
+    /// change later.
     pub(super) fn is_made_for(&self, name: &str, wanted: &User) -> bool {
         let told = self.0.get(name);
         told.is_some_and(|told| told.may_log_in == may_log_in(wanted))
     }
 
-    /// The user's password; unsure for an unknown user.
+    /// The user's password; `Unsure` for an unknown user.
     pub(super) fn held(&self, name: &str) -> &StandbyPassword {
         self.0
             .get(name)
@@ -171,7 +174,7 @@ impl StandbyPassword {
         }
     }
 
-    /// True if no client can log in with it, or only with the wanted one.
+    /// True if no client can log in, except possibly with the wanted password.
     pub(super) fn is_unusable(&self, wanted: &Password, key: &DigestKey) -> bool {
         match self {
             Self::Unusable => true,
@@ -181,7 +184,7 @@ impl StandbyPassword {
     }
 }
 
-/// Whether a password lets the user in.
+/// Whether the user can log in with a password.
 pub(super) fn may_log_in(user: &User) -> bool {
     match user.login {
         Login::Password | Login::Unspecified => true,

@@ -1,20 +1,21 @@
-//! Brings users, roles and permissions of a standby in line with the primary's, by state: the
-//! wanted and the actual state go in, an ordered list of calls comes out. Pure.
+//! Plans the calls that make the standby's users, roles and permissions match the primary's; the
+//! replica executes them. `reconcile` compares the wanted state with the standby's `store` and the
+//! passwords in `given`, instead of replaying the primary's requests. Pure.
 //!
 //! ```text
-//! AuthState (the primary's), Given (the passwords we set), Store (as the standby reports it)
-//!    --> Plan: calls, in an order that is safe to interrupt anywhere, and the shortfall
+//! AuthState (the primary's), Given (passwords set so far), Store (as the standby reports it)
+//!    --> Plan: calls in an order that is safe to interrupt, and what cannot be replicated
 //! ```
 //!
-//! One user of the standby is ours: the one that this program logs in as. It is never removed,
-//! never loses role root for longer than one call, and a user of the primary by that name is left
-//! out and reported.
+//! etcd-syncer logs in to the standby as its own user. That user is never removed, and never loses
+//! the root role for longer than one call. A user of the same name on the primary is skipped and
+//! reported.
 //!
-//! A standby tells neither passwords nor whether a user has one, so both are known only as far as
-//! this stream set them: [`Given`]. A user of whom that is not known is made anew.
+//! etcd reveals neither a password nor whether a user has one, so both are known only if this
+//! stream set them: see [`Given`]. Any other user is recreated.
 //!
-//! Rights are compared by the access that they give: of several permissions of a role for one range
-//! the union counts, as it does in etcd.
+//! Permissions are compared by the access that they grant. As in etcd, several permissions of a
+//! role for the same range count as their union.
 
 mod given;
 mod reconcile;
@@ -30,13 +31,13 @@ use bytes::Bytes;
 use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::Permission;
 
-/// One change of a standby's auth store.
+/// One call that changes the standby's auth store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields are names of users and roles")]
 pub enum AuthCall {
     Enable,
     Disable,
-    /// Make a user without roles.
+    /// Creates a user without roles.
     AddUser {
         name: String,
         first: FirstPassword,
@@ -56,20 +57,20 @@ pub enum AuthCall {
         user: String,
         role: String,
     },
-    /// Make a role without permissions.
+    /// Creates a role without permissions.
     AddRole {
         name: String,
     },
-    /// Remove a role, also from the users that have it.
+    /// Deletes a role, and removes it from all users.
     DeleteRole {
         name: String,
     },
-    /// Give a permission to a role, which may replace one.
+    /// Grants a permission to a role, possibly replacing an existing one.
     GrantPermission {
         role: String,
         permission: Permission,
     },
-    /// Take every permission for exactly this range from a role.
+    /// Revokes all of a role's permissions for exactly this range.
     RevokePermission {
         role: String,
         key: Bytes,
@@ -77,32 +78,35 @@ pub enum AuthCall {
     },
 }
 
-/// The password of a new user. It cannot be a hash: etcd hashes the value that it is given here.
+/// The initial password of a new user. It cannot be a hash, because UserAdd always hashes the
+/// password field and discards any given hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstPassword {
-    /// A long random one that is not kept.
+    /// A long random password that is not stored.
     Random,
-    /// None, now and ever.
+    /// The `no_password` option, which cannot be changed later.
     Nothing,
-    /// That of our own user.
+    /// The password of etcd-syncer's own user.
     Ours,
 }
 
-/// The password of a user that has one already.
+/// The new password of an existing user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NewPassword {
-    /// A long random one that is not kept.
+    /// A long random password that is not stored.
     Random,
-    /// That of our own user.
+    /// The password of etcd-syncer's own user.
     Ours,
-    /// The one that this is the hash of, never empty.
+    /// A bcrypt hash, never empty. Needs etcd 3.5 or later: 3.4 would set an empty password
+    /// instead.
     Hash(Secret),
-    /// This one, never empty.
+    /// A plaintext password, never empty.
     Clear(Secret),
 }
 
 impl AuthCall {
-    /// True if it and the next call are of two users and may be done at the same time.
+    /// True if this call and `next` are of the same kind and for different users, so that they can
+    /// run concurrently.
     #[must_use]
     pub fn goes_with(&self, next: &Self) -> bool {
         match (self, next) {

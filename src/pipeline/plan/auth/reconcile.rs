@@ -1,4 +1,4 @@
-//! Plans the calls that lead from the actual auth store to the wanted one.
+//! Computes the ordered list of calls that turns the standby's auth store into the wanted one.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use super::given::{StandbyPassword, may_log_in};
 use super::{AuthCall, FirstPassword, Given, NewPassword, Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
-/// How this program gets into the standby.
+/// How etcd-syncer authenticates to the standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// As long as requests are not checked.
+    /// No credentials, which only works while auth is disabled.
     NoPassword,
-    /// By a certificate with the name of our user.
+    /// A client certificate whose common name is etcd-syncer's user.
     Certificate,
-    /// With a password, which we set ourselves as long as requests are not checked.
+    /// A password, which etcd-syncer sets itself while auth is still disabled.
     Password,
 }
 
@@ -25,35 +25,36 @@ pub struct Terms<'a> {
     pub ours: &'a str,
     pub access: Access,
     pub digest_key: &'a DigestKey,
-    /// The wanted state may be an old one, after which the primary enabled auth. A standby with
-    /// auth enabled then keeps it enabled, along with the user and the role root that it requires.
+    /// The wanted state may be outdated, and the primary may have enabled auth since. If auth is
+    /// enabled on the standby it then stays enabled, and the root user and role that it requires
+    /// are kept.
     pub is_outdated: bool,
 }
 
-/// The way to the wanted state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The calls to make, in this order.
+    /// The calls to make, in order.
     pub calls: Vec<AuthCall>,
     /// Auth stays enabled only because of [`Terms::is_outdated`].
     pub keeps_auth: bool,
     pub shortfall: Shortfall,
 }
 
-/// The items that cannot be replicated to a standby, each with the reason.
+/// The items that cannot be replicated to the standby.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
-    /// Users that cannot log in there with the password that they have on the primary.
+    /// Users that cannot log in to the standby with their primary password, each with the reason.
     pub passwords: Vec<(String, &'static str)>,
-    /// Roles with a permission that the standby would refuse.
+    /// Permissions that the standby would reject, each with its role.
     pub permissions: Vec<(String, Permission)>,
-    /// Why requests are not checked yet, though they are on the primary.
+    /// Why auth is not yet enabled on the standby although it is on the primary.
     pub enable: Option<&'static str>,
-    /// True if the primary has a user with the name of our own.
+    /// True if the primary has a user with the same name as etcd-syncer's own.
     pub is_ours_taken: bool,
 }
 
-/// The calls that bring `store` to `wanted`. Interrupted anywhere, the next plan leads there too.
+/// Plans the calls that bring `store` to `wanted`. If they are interrupted at any point, a new plan
+/// reaches the same state.
 #[must_use]
 pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms<'_>) -> Plan {
     let mut draft = Draft {
@@ -73,7 +74,7 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
     for (name, role) in wanted.roles() {
         draft.role(name, role.permissions());
     }
-    // Step by step for all of them, as independent calls may run concurrently.
+    // Run each step for all users before the next step, as independent calls may run concurrently.
     let users = wanted.users().iter();
     let users = users.filter(|(name, _)| *name != terms.ours);
     let added = users.clone().map(|(name, user)| draft.add_user(name, user));
@@ -92,7 +93,7 @@ pub fn reconcile(wanted: &AuthState, given: &Given, store: &Store, terms: &Terms
     draft.plan
 }
 
-/// A plan in the making, and the store as it will be then.
+/// A plan under construction, and the store as it will be after the calls planned so far.
 struct Draft<'a> {
     wanted: &'a AuthState,
     given: &'a Given,
@@ -108,7 +109,8 @@ impl Draft<'_> {
         self.plan.calls.push(call);
     }
 
-    /// True for our own user, and for one that was made for the primary's user of this name.
+    /// True if the user is kept: etcd-syncer's own user, a root user that auth still needs, or one
+    /// that this stream created to match the primary's.
     fn stays(&self, name: &str) -> bool {
         let wanted = self.wanted.users().get(name);
         name == self.terms.ours
@@ -116,12 +118,12 @@ impl Draft<'_> {
             || wanted.is_some_and(|user| self.given.is_made_for(name, user))
     }
 
-    /// True for the name of the user and of the role that auth needs while it is kept enabled.
+    /// True for the root user and the root role while auth is being kept enabled.
     fn is_kept_root(&self, name: &str) -> bool {
         self.plan.keeps_auth && name == ROOT
     }
 
-    /// Our own user, with role root.
+    /// Ensures that etcd-syncer's own user exists and has the root role.
     fn ours(&mut self) {
         let first = match self.terms.access {
             Access::NoPassword => return,
@@ -146,7 +148,8 @@ impl Draft<'_> {
         }
     }
 
-    /// etcd refuses some changes while auth is enabled; the primary had it disabled for them too.
+    /// etcd refuses to delete the root user or role while auth is enabled, so auth is disabled
+    /// first. The primary must have done the same.
     fn disable(&mut self) {
         let store = &self.store;
         let root_is_another = store.users.contains_key(ROOT) && !self.stays(ROOT);
@@ -186,7 +189,7 @@ impl Draft<'_> {
                 name: name.to_owned(),
             });
         }
-        // It allows everything without them, and 3.6 shows one that was never granted.
+        // The root role needs no permissions, and etcd 3.6 reports one that was never granted.
         if name == ROOT {
             return;
         }
@@ -200,7 +203,7 @@ impl Draft<'_> {
         for (key, range_end) in superfluous {
             self.revoke(name, key, range_end);
         }
-        // In the primary's order, so that new roles are listed alike.
+        // Grant in the primary's order, so that a new role lists its permissions identically.
         let mut seen = BTreeSet::new();
         for Permission { key, range_end, .. } in wanted {
             let kind = goal.kind(key, range_end);
@@ -229,8 +232,8 @@ impl Draft<'_> {
         };
         let copies = stored.iter().filter(|old| is_same(old)).count();
         let of_key = stored.iter().filter(|old| old.key == permission.key);
-        // A grant replaces nothing but the only permission of its key. Which one of several comes
-        // first depends on how the standby was built.
+        // A grant only replaces the first permission of its key, and the order of several depends
+        // on the standby's build. Revoke first unless there is just one.
         if copies > 0 && of_key.count() > 1 {
             let (key, range_end) = (permission.key.clone(), permission.range_end.clone());
             self.revoke(role, key, range_end);
@@ -249,7 +252,7 @@ impl Draft<'_> {
         });
     }
 
-    /// True if the user was not there.
+    /// Returns true if the user had to be added.
     fn add_user(&mut self, name: &str, wanted: &User) -> bool {
         if self.store.users.contains_key(name) {
             return false;
@@ -276,7 +279,8 @@ impl Draft<'_> {
                 role: role.clone(),
             });
         }
-        // Etcd refuses to grant a role that does not exist, and one that is held gives no right.
+        // etcd refuses to grant a role that does not exist, and such a role grants no access
+        // anyway.
         let exists = |role: &&String| *role == ROOT || self.wanted.roles().contains_key(*role);
         let missing = roles.into_iter().filter(|role| !held.contains(*role));
         for role in missing.filter(exists).collect::<Vec<_>>() {
@@ -319,8 +323,8 @@ impl Draft<'_> {
             Goal::Short(why) => {
                 let shortfall = &mut self.plan.shortfall.passwords;
                 shortfall.push((name.to_owned(), why));
-                // The previous password must not work any more; but if an earlier process could not
-                // carry this one either, it has replaced it already.
+                // The previous password must stop working. If an earlier instance could not
+                // replicate this password either, it has already replaced the previous one.
                 (!is_unusable).then_some(NewPassword::Random)
             }
         };
@@ -351,7 +355,7 @@ impl Draft<'_> {
     }
 }
 
-/// The action to take on a password.
+/// What to do with a user's password.
 enum Goal {
     Set(NewPassword),
     Unusable,

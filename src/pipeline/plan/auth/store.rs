@@ -1,4 +1,5 @@
-//! A standby's users and roles as it reports them, and how a call changes them.
+//! The standby's users and roles as its API reports them, and the effect of each call on them.
+//! `reconcile` simulates its plan on this model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +8,12 @@ use bytes::Bytes;
 use super::{AuthCall, ROOT};
 use crate::pipeline::resolve::Permission;
 
-/// A standby's auth store, as far as it can be asked.
+/// The part of the standby's auth store that can be read through the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Store {
-    /// Whether it checks requests.
+    /// Whether auth is enabled.
     pub enabled: bool,
-    /// Whether all its members take the hash of a password: those of 3.5 and later.
+    /// Whether all members accept a password hash, which etcd does from 3.5.
     pub takes_hashes: bool,
     /// The roles of each user.
     pub users: BTreeMap<String, BTreeSet<String>>,
@@ -21,7 +22,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Applies a call as the standby does when it accepts it.
+    /// Applies a call as the standby would if the call succeeds.
     ///
     /// # Source
     /// etcd `server/auth/store.go`.
@@ -72,7 +73,7 @@ impl Store {
         }
     }
 
-    /// True if `user` has role root.
+    /// True if `user` has the root role.
     #[must_use]
     pub fn is_root(&self, user: &str) -> bool {
         self.users
@@ -81,8 +82,8 @@ impl Store {
     }
 }
 
-/// Only the first permission of a key is replaced; where the new one stands among others of its key
-/// does not matter, as no later replacement relies on that order.
+/// etcd only replaces the first permission of a key. The position of an added permission among
+/// those of its key is irrelevant, because plans never rely on that order.
 fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     let first = permissions.partition_point(|old| old.key < new.key);
     if let Some(old) = permissions.get_mut(first)
@@ -95,13 +96,12 @@ fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     permissions.insert(after, new.clone());
 }
 
-/// The rights of a role: for each key and range end one permission, the union of all for that
-/// range. Those of an undefined kind allow nothing and are left out.
+/// The effective permissions of a role: for each key and range end, the union of all permissions
+/// for that range. Permissions of an undefined type grant nothing and are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions(BTreeMap<(Bytes, Bytes), i32>);
 
 impl Permissions {
-    /// The union of a role's permissions.
     #[must_use]
     pub fn of(stored: &[Permission]) -> Self {
         let mut union = BTreeMap::new();
@@ -121,13 +121,13 @@ impl Permissions {
         Self(union)
     }
 
-    /// The kind for one range.
+    /// The permission type for exactly this range.
     #[must_use]
     pub fn kind(&self, key: &Bytes, range_end: &Bytes) -> Option<i32> {
         self.0.get(&(key.clone(), range_end.clone())).copied()
     }
 
-    /// Each range with its kind, ascending.
+    /// One permission per range, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Permission> {
         self.0.iter().map(|((key, range_end), kind)| Permission {
             kind: *kind,

@@ -1,4 +1,4 @@
-//! The part of a change that is about users and roles.
+//! `AuthChange`, the part of a `Change` that covers users, roles and whether auth is enabled.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::pipeline::resolve::change::tail;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuthChange {
     pub enabled: bool,
-    /// `enabled` differs from the previous state. The ledger does not keep this.
+    /// Whether `enabled` differs from the previous state. Not stored in the ledger.
     pub toggles: bool,
     pub revision: u64,
-    /// None for a user that was deleted.
+    /// `None` for a deleted user.
     pub users: BTreeMap<String, Option<User>>,
     pub roles: BTreeMap<String, Option<Role>>,
     pub former: FormerParts,
@@ -29,7 +29,7 @@ impl AuthChange {
         }
     }
 
-    /// Users and roles that changed, and one more if auth was enabled or disabled.
+    /// The number of changed users and roles, plus one if auth was enabled or disabled.
     #[must_use]
     pub fn count(&self) -> usize {
         self.users.len() + self.roles.len() + usize::from(self.toggles)

@@ -1,63 +1,66 @@
-//! Users of whom members of 3.5 may still see an older record.
+//! Tracks the users of whom a member may read a stale record because of a bug in etcd 3.5, so that
+//! the resolver can detect entries whose permission check is uncertain.
 //!
-//! From 3.5.3 on they look a requester's record up in a buffer of recent writes first, and the
-//! lookup goes one place too far: after the last record of the buffer lie the leftovers of an
-//! earlier batch. So a member may see the record of a user that was deleted, or one from before a
-//! change if users that come first in order were written after it. Whether it does depends on how
-//! its writes fell into batches, which the log does not tell. Of the record only role root matters:
-//! all other rights are kept elsewhere.
+//! From 3.5.3, a member first looks up the requesting user in a buffer of recent writes. That
+//! lookup reads one slot past the end of the buffer, where records of an earlier backend batch
+//! remain. A member may therefore find a deleted user, or the record from before a change if users
+//! that sort earlier were written afterwards. Whether it does depends on the boundaries of its
+//! backend batches, which are not in the log. Only the root role is read from this record; all
+//! other permissions are cached elsewhere.
 //!
 //! # Source
 //! etcd 3.5.33 `server/mvcc/backend/tx_buffer.go`, `bucketBuffer.Range` and `txBuffer.reset`;
-//! `server/auth/store.go`, `IsAdminPermitted`. 3.6.0 stops at the buffer's end. Up to 3.5.11 a
-//! deleted user is also seen until a batch is committed.
+//! `server/auth/store.go`, `IsAdminPermitted`. 3.6.0 stops at the end of the buffer. Up to 3.5.11,
+//! a deleted user is also visible until the next batch commit.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::state::{AuthState, User};
 
-/// The user records that may be left in the buffers of the primary's members.
+/// The stale user records that may remain in the write buffers of the primary's members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::pipeline::resolve) struct FormerRecords {
     kept: FormerParts,
-    /// Entries with an effect since a user was written.
+    /// The number of entries with an effect since a user was last written.
     quiet: u32,
-    /// How often `kept` changed.
+    /// Incremented whenever `kept` may have changed.
     changes: u64,
 }
 
-/// The part that is kept over a restart; on loading, the last user counts as just written.
+/// The part that is stored in the ledger. After loading, the last user counts as just written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormerParts {
-    /// Users who got or lost role root.
+    /// Users who gained or lost the root role.
     pub users: BTreeMap<String, Former>,
-    /// Of all users written since the buffers were known to be empty, the first in order.
+    /// The first name, in sort order, of the users written since the buffers were known to be
+    /// empty.
     pub first: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Former {
-    /// It may have stood after another in a batch, and so lie where the lookup comes to when
-    /// others are written.
+    /// The record may have followed another user's in a batch, so it may be in the slot that the
+    /// lookup reaches after other users are written.
     pub is_behind: bool,
-    /// Members may see it.
+    /// Members may read the stale record.
     pub is_visible: bool,
 }
 
-/// A batch ends after so many writes at the latest, and after two without a user nothing is left.
+/// A backend batch has at most 10,000 writes, and no stale record survives two batches without a
+/// user.
 const QUIET_MAX: u32 = 2 * 10_000;
-/// Users remembered; a member's buffer has room for fewer.
+/// The maximum number of tracked users, which exceeds the capacity of a member's buffer.
 const USERS_MAX: usize = 10_000;
 
 impl FormerRecords {
-    /// True if members may see a record of the user that says otherwise about role root.
+    /// True if members may read a record of the user that is wrong about the root role.
     pub(in crate::pipeline::resolve) fn may_be_seen(&self, name: &str) -> bool {
         let former = self.kept.users.get(name);
         former.is_some_and(|former| former.is_visible)
     }
 
-    /// Notes an entry that has an effect and leaves users alone.
+    /// Records an entry that has an effect but writes no user.
     pub(in crate::pipeline::resolve) fn note_other(&mut self) {
         if self.kept.first.is_none() && self.kept.users.is_empty() {
             return;
@@ -68,7 +71,7 @@ impl FormerRecords {
         }
     }
 
-    /// Notes that nothing is left in any buffer.
+    /// Records that no buffer contains a stale record any more.
     fn forget(&mut self) {
         *self = Self {
             changes: self.changes + 1,
@@ -76,7 +79,7 @@ impl FormerRecords {
         };
     }
 
-    /// Another number than before if there is something new to keep.
+    /// A counter that changes whenever `parts` must be stored again.
     pub(in crate::pipeline::resolve) fn changes(&self) -> u64 {
         self.changes
     }
@@ -90,7 +93,8 @@ impl FormerRecords {
         self.changes += 1;
     }
 
-    /// Notes that these users are written, None for deleted; `auth` is as it was before.
+    /// Records that these users were written, or deleted if `None`. `auth` is the state before the
+    /// write.
     pub(in crate::pipeline::resolve) fn note_users(
         &mut self,
         auth: &AuthState,

@@ -1,4 +1,8 @@
-//! Ranges of keys as the auth store compares them: the empty string is after every other.
+//! Key ranges as etcd's permission check compares them: bytewise, except that the empty string
+//! sorts after every key.
+//!
+//! # Source
+//! etcd `server/auth/range_perm_cache.go`; `pkg/adt/interval_tree.go`.
 
 use std::cmp::Ordering;
 
@@ -14,7 +18,7 @@ pub(super) struct Interval {
 }
 
 impl Interval {
-    /// The interval that `key` and `range_end` of a permission or of a request stand for.
+    /// Converts the `key` and `range_end` of a permission or a request.
     pub(super) fn of(key: &Bytes, range_end: &Bytes) -> Self {
         let end = match range_end.as_ref() {
             [] => [&key[..], &[0]].concat().into(),
@@ -31,13 +35,13 @@ impl Interval {
         Self::of(&permission.key, &permission.range_end)
     }
 
-    /// True if it begins before it ends.
+    /// True if the interval is neither empty nor inverted.
     pub(super) fn is_regular(&self) -> bool {
         compare(&self.begin, &self.end).is_lt()
     }
 
-    /// Less if it lies left of `other`, greater if right; equal counts as overlapping. This is how
-    /// the primary compares them, also where one is inverted.
+    /// `Less` if the interval is left of `other`, `Greater` if it is right of it, and `Equal` if
+    /// they overlap. Matches etcd's comparison even for inverted intervals.
     pub(super) fn lies(&self, other: &Self) -> Ordering {
         if compare(&self.begin, &other.begin).is_lt() && compare(&self.end, &other.begin).is_le() {
             return Ordering::Less;
@@ -53,7 +57,8 @@ pub(super) fn compare(one: &Bytes, two: &Bytes) -> Ordering {
     (one.is_empty(), one).cmp(&(two.is_empty(), two))
 }
 
-/// True if the intervals together hold all of `wanted`. All of them are regular.
+/// True if the union of `intervals` covers `wanted`; adjacent intervals join. None of them may be
+/// empty or inverted.
 pub(super) fn cover(intervals: &[Interval], wanted: &Interval) -> bool {
     let mut sorted: Vec<&Interval> = intervals.iter().collect();
     sorted.sort_by(|a, b| compare(&a.begin, &b.begin));

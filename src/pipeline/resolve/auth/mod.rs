@@ -1,4 +1,6 @@
-//! Users, roles and their permissions, as the primary's auth store holds and judges them.
+//! A model of the primary's auth store for the resolver. `state` and `change` contain the data,
+//! `requests` the rules for changing it, and `permitted` the permission checks. `interval`, `tree`,
+//! `order` and `former` reproduce details of etcd's implementation that affect the results.
 
 mod change;
 mod former;
@@ -19,5 +21,5 @@ pub(super) use permitted::{Access, Right};
 pub(super) use requests::{AdminRequest, decide};
 pub use state::{AuthState, Login, Password, Permission, Role, User};
 
-/// The user and the role that auth cannot be enabled without, and that may do everything.
+/// The name of the user that must exist to enable auth, and of the role that has all permissions.
 pub const ROOT: &str = "root";

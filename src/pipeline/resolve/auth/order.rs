@@ -1,8 +1,10 @@
-//! The order of a role's permissions, which decides which one a later grant replaces.
+//! Grants and revokes the permissions of a role while tracking their stored order, which determines
+//! the permission that a later grant replaces.
 //!
-//! The primary appends and then sorts by key with Go's unstable sort. For permissions of one key
-//! the outcome depends on the Go release that etcd was built with. Up to twelve there are two
-//! possibilities, beyond that it is not predicted; where they differ the key is marked.
+//! etcd appends a permission and then sorts by key with Go's unstable `sort.Sort`, so the order
+//! within one key depends on the Go version that etcd was built with. Up to twelve permissions
+//! there are two possible orders; longer lists are not predicted. A key with an uncertain order is
+//! marked.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,8 @@ use itertools::Itertools as _;
 use super::state::{Permission, Role};
 use crate::pipeline::resolve::error::ResolveProblem;
 
-/// Grants a permission to a role.
+/// etcd only considers the first permission with the same key: if its range end matches, its type
+/// is replaced. Otherwise the new permission is appended, even if that creates a duplicate.
 ///
 /// # Source
 /// etcd `server/auth/store.go`, `RoleGrantPermission`.
@@ -36,7 +39,8 @@ pub(super) fn grant(role: &mut Role, new: Permission) -> Result<(), ResolveProbl
     Ok(())
 }
 
-/// Takes every permission for exactly this range from a role; false if there is none.
+/// Removes all permissions for exactly this range, including duplicates. Returns false if there are
+/// none.
 pub(super) fn revoke(role: &mut Role, key: &Bytes, range_end: &Bytes) -> bool {
     let before = role.permissions.len();
     role.permissions
@@ -48,7 +52,7 @@ pub(super) fn revoke(role: &mut Role, key: &Bytes, range_end: &Bytes) -> bool {
     role.permissions.len() < before
 }
 
-/// Sorts by key and says for which keys the order is not certain.
+/// Sorts by key, and returns the keys whose permissions have an uncertain order.
 fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
     let appended = permissions.to_vec();
     permissions.sort_by(|a, b| a.key.cmp(&b.key));
@@ -68,7 +72,7 @@ fn sort(permissions: &mut [Permission]) -> BTreeSet<Bytes> {
         .collect()
 }
 
-/// The pass that Go before 1.19 makes over a short list before its insertion sort.
+/// The Shell sort pass that Go before 1.19 runs on a short list before its insertion sort.
 fn shell_pass(permissions: &mut [Permission]) {
     for i in SHELL_GAP..permissions.len() {
         if permissions[i].key < permissions[i - SHELL_GAP].key {

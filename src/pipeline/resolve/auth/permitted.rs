@@ -1,4 +1,8 @@
-//! Whether a request is permitted.
+//! The permission checks that etcd runs when it applies an entry. `Guard` decides which of them a
+//! request needs.
+//!
+//! # Source
+//! etcd `server/auth/store.go`, `IsAdminPermitted` and `isOpPermitted`.
 
 use bytes::Bytes;
 
@@ -12,14 +16,14 @@ use crate::pipeline::resolve::rules::Rules;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::pipeline::resolve) enum Right {
-    /// To read them, or to compare with them.
+    /// Needed to read keys or to use them in a compare.
     Read,
-    /// To put or delete them.
+    /// Needed to put or delete keys.
     Write,
 }
 
 impl Right {
-    /// True if a permission of this kind gives the right; undefined kinds give none.
+    /// True if a permission of this type grants the access. Undefined types grant nothing.
     fn is_given_by(self, kind: i32) -> bool {
         match self {
             Self::Read => matches!(kind, Permission::READ | Permission::BOTH),
@@ -28,18 +32,18 @@ impl Right {
     }
 }
 
-/// The credentials of one entry, held against the auth store as it is before the entry.
+/// The credentials of one entry, checked against the auth store before that entry.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::pipeline::resolve) struct Access<'a> {
     pub(in crate::pipeline::resolve) auth: &'a AuthState,
     pub(in crate::pipeline::resolve) rules: &'a Rules,
     pub(in crate::pipeline::resolve) header: &'a Header,
-    /// Whether the requester has role root, if a member sees another record than `auth` has.
+    /// Overrides whether the user has the root role, for a member that reads a stale user record.
     pub(in crate::pipeline::resolve) root: Option<bool>,
 }
 
 impl Access<'_> {
-    /// Whether users and roles may be changed. The auth revision does not matter.
+    /// Checks that the user may change users and roles. etcd does not check the auth revision here.
     pub(in crate::pipeline::resolve) fn admin(&self) -> Result<(), NoEffect> {
         if !self.auth.enabled {
             return Ok(());
@@ -58,7 +62,9 @@ impl Access<'_> {
         self.root.unwrap_or_else(|| user.is_some_and(User::is_root))
     }
 
-    /// Whether the keys that `key` and `range_end` name may be read or written.
+    /// Checks access to a key or range, in etcd's order. Credentials with an auth revision below
+    /// the current one are rejected before the root role is considered, so a concurrent auth change
+    /// also fails root's writes. A higher revision is accepted.
     pub(in crate::pipeline::resolve) fn keys(
         &self,
         key: &Bytes,
@@ -92,7 +98,7 @@ impl Access<'_> {
         right: Right,
     ) -> Result<bool, ResolveProblem> {
         let wanted = Interval::of(key, range_end);
-        // In the order in which the primary puts them into its tree.
+        // Keep the order in which etcd inserts permissions into its interval tree.
         let roles = || {
             user.roles
                 .iter()

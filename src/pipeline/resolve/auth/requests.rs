@@ -1,4 +1,9 @@
-//! The effects of requests that change the auth store. Permission is checked before.
+//! etcd's apply rules for requests that change the auth store. The caller has already checked that
+//! the user is an admin.
+//!
+//! Every successful request except AuthEnable increments the auth revision, which makes older
+//! credentials stale. None changes the KV revision. While auth is enabled, the root user, the root
+//! role and the link between them cannot be removed.
 //!
 //! # Source
 //! etcd `auth/store.go`, 3.4 to 3.7.
@@ -15,7 +20,7 @@ use crate::pipeline::resolve::error::NoEffect::{self, Because, Problem};
 use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::rules::Rules;
 
-/// A request that changes the auth store, for which role root is needed.
+/// A request that changes the auth store. Requires the root role while auth is enabled.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::pipeline::resolve) enum AdminRequest<'a> {
     Enable,
@@ -88,7 +93,7 @@ fn enable(auth: &AuthState) -> Decided {
     if !root.is_root() {
         return Err(Because("root user does not have root role"));
     }
-    // The only change that leaves the auth revision as it is.
+    // The only change that does not increment the auth revision.
     Ok(AuthChange {
         enabled: true,
         toggles: true,
@@ -134,6 +139,8 @@ fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddReques
     Ok(set_user(auth, name, Some(user)))
 }
 
+/// Increments the auth revision even if the password is the same. From 3.5, a `no_password` user
+/// gets no password, although the request succeeds.
 fn change_password(
     auth: &AuthState,
     rules: &Rules,
@@ -158,7 +165,8 @@ fn change_password(
     Ok(set_user(auth, name, Some(user)))
 }
 
-/// The password that a request sets.
+/// The password that a request sets. etcd 3.4 ignores `hashed`. From 3.5, `hashed` is a base64
+/// bcrypt hash, and `clear` is only used if it is the only one set, as in an entry proposed by 3.4.
 fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Password, NoEffect> {
     if rules.passwords_come_hashed && (clear.is_empty() || !hashed.is_empty()) {
         let hash = base64::decode(hashed).ok_or(NO_HASH)?;
@@ -183,6 +191,7 @@ fn delete_user(auth: &AuthState, name: &str) -> Decided {
     Ok(set_user(auth, name, None))
 }
 
+/// The root role can be granted even if no role of that name exists.
 fn grant_role(auth: &AuthState, name: &str, role: &str) -> Decided {
     let user = auth.users.get(name).ok_or(NO_USER)?;
     if role != ROOT && !auth.roles.contains_key(role) {
@@ -206,7 +215,7 @@ fn revoke_role(auth: &AuthState, name: &str, role: &str) -> Decided {
     Ok(set_user(auth, name, Some(user)))
 }
 
-/// The user without the role; None if it does not hold it.
+/// Returns `None` if the user does not have the role.
 fn without_role(user: &User, role: &str) -> Option<User> {
     let mut user = user.clone();
     let before = user.roles.len();
@@ -224,6 +233,7 @@ fn add_role(auth: &AuthState, name: &str) -> Decided {
     Ok(set_role(auth, name, Some(Role::default())))
 }
 
+/// Also removes the role from every user, all in one auth revision.
 fn delete_role(auth: &AuthState, name: &str) -> Decided {
     if auth.enabled && name == ROOT {
         return Err(INVALID);
@@ -240,6 +250,7 @@ fn delete_role(auth: &AuthState, name: &str) -> Decided {
     Ok(update)
 }
 
+/// A valid grant increments the auth revision even if the role already has the permission.
 fn grant_permission(
     auth: &AuthState,
     rules: &Rules,
@@ -254,7 +265,7 @@ fn grant_permission(
             Some(_) | None => Err(Because("permission is not given")),
         };
     };
-    // Copied, so that a long-lived store does not hold on to the entry's buffer.
+    // Copy the keys, so that the long-lived state does not keep the entry's buffer alive.
     let permission = Permission {
         kind: perm.perm_type,
         key: Bytes::copy_from_slice(&perm.key),
@@ -279,7 +290,8 @@ fn revoke_permission(
     Ok(set_role(auth, &request.role, Some(role)))
 }
 
-/// The longest input of bcrypt; newer builds refuse more, older ones cut it off.
+/// The maximum input length of bcrypt. Newer etcd builds reject longer passwords, and older ones
+/// truncate them.
 const HASHED_BYTES_MAX: usize = 72;
 
 const NO_USER: NoEffect = Because("user name not found");

@@ -1,4 +1,4 @@
-//! The contents of the auth store.
+//! The contents of the primary's auth store, as part of the primary state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::ROOT;
 use crate::etcd::secret::Secret;
 use crate::pipeline::resolve::digest::DigestKey;
 
-/// Users, roles, whether they matter, and how often they changed.
+/// Users, roles, whether auth is enabled, and the auth revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthState {
     pub(super) enabled: bool,
@@ -18,7 +18,7 @@ pub struct AuthState {
 }
 
 impl Default for AuthState {
-    /// That of a new cluster.
+    /// The auth store of a new cluster.
     fn default() -> Self {
         Self::new(false, 1)
     }
@@ -43,7 +43,7 @@ impl AuthState {
         self.roles.insert(name, role);
     }
 
-    /// True if anything about it was ever changed.
+    /// True if the store differs from that of a new cluster.
     #[must_use]
     pub fn is_used(&self) -> bool {
         *self != Self::default()
@@ -54,7 +54,7 @@ impl AuthState {
         self.enabled
     }
 
-    /// Rises with every change of users and roles; 1 at first.
+    /// Starts at 1. Every successful auth change except AuthEnable increments it.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -65,7 +65,7 @@ impl AuthState {
         &self.users
     }
 
-    /// The roles, by name. Role root means everything even if it is not among them.
+    /// The roles by name. The root role grants all permissions even if it is not in this map.
     #[must_use]
     pub fn roles(&self) -> &BTreeMap<String, Role> {
         &self.roles
@@ -76,7 +76,7 @@ impl AuthState {
 pub struct User {
     pub password: Password,
     pub login: Login,
-    /// Names of the user's roles, ascending.
+    /// The names of the user's roles, in ascending order.
     pub roles: Vec<String>,
 }
 
@@ -89,27 +89,28 @@ impl User {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Login {
     Password,
-    /// To log in by certificate only.
+    /// Created with `no_password`: the user can only authenticate with a certificate.
     NoPassword,
-    /// By 3.3 or earlier, which did not ask; with a password.
+    /// Stored without options by etcd 3.3 or earlier. The user has a password.
     Unspecified,
 }
 
-/// A user's password, as far as it is known.
+/// A user's password, in the form in which it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Password {
     None,
-    /// The hash that every member stores; without any bytes the user cannot log in.
+    /// The bcrypt hash that every member stores. If it is empty, the user cannot log in.
     Hash(Secret),
-    /// The password itself, of which each member stores another hash (written by 3.4).
+    /// The plaintext, as etcd 3.4 logs it. Each member stores its own salted hash.
     Clear(Secret),
-    /// There is one, and all that is kept of it is a digest, as in a state restored from a ledger.
+    /// Only a digest of the password is known, as in a state restored from the ledger.
     Digest([u8; 16]),
 }
 
 impl Password {
-    /// A digest that is safe to store where others can read it, none if there is no password.
-    /// `mark` stands for one in the clear, of which any digest could be tried out.
+    /// A digest that is safe to store where other clients can read it, or `None` without a
+    /// password. A plaintext password could be brute-forced from its digest, so `mark` is digested
+    /// in its place.
     #[must_use]
     pub fn to_digest(&self, mark: &str, key: &DigestKey) -> Option<[u8; 16]> {
         match self {
@@ -125,7 +126,7 @@ impl Password {
         }
     }
 
-    /// True if all that is known is that a password in the clear was set.
+    /// True for a digest that only records that a plaintext password was set.
     #[must_use]
     pub fn was_clear(&self) -> bool {
         match self {
@@ -134,7 +135,7 @@ impl Password {
         }
     }
 
-    /// True if it is known that the user gets in with an empty password.
+    /// True if the user is known to be able to log in with an empty password.
     #[must_use]
     pub fn is_empty_clear(&self) -> bool {
         match self {
@@ -145,28 +146,29 @@ impl Password {
     }
 }
 
-/// Stands for a password in the clear that is empty: any client can try that anyway, and no
-/// standby can be given it.
+/// The digest that represents an empty plaintext password. It reveals nothing, as any client can
+/// try that password, and the password cannot be set on a standby.
 const EMPTY: [u8; 16] = [0; 16];
 
-/// How many zero bytes tell the mark for a password in the clear from the digest of a hash.
+/// The number of leading zero bytes that distinguish the marker of a plaintext password from the
+/// digest of a hash.
 const MARKED_BYTES: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     pub(super) permissions: Vec<Permission>,
-    /// Keys with several permissions whose order in the primary is not known.
+    /// Keys that have several permissions whose order on the primary is unknown.
     pub(super) unordered: BTreeSet<Bytes>,
 }
 
 impl Role {
-    /// A role with these permissions, in the order in which the primary stores them.
+    /// `permissions` must be in the order in which the primary stores them.
     #[must_use]
     pub fn new(permissions: Vec<Permission>) -> Self {
         Self::restored(permissions, BTreeSet::new())
     }
 
-    /// A role as it was; the permissions for the keys in `unordered` have no known order.
+    /// Restores a stored role. The order of the permissions for the keys in `unordered` is unknown.
     #[must_use]
     pub fn restored(permissions: Vec<Permission>, unordered: BTreeSet<Bytes>) -> Self {
         Self {
@@ -181,8 +183,8 @@ impl Role {
         &self.permissions
     }
 
-    /// Keys with several permissions whose order among each other depends on how the primary's etcd
-    /// was built. A later grant for one of them may be undecidable.
+    /// Keys that have several permissions whose relative order depends on the Go version of the
+    /// primary's build. A later grant for such a key may be undecidable.
     #[must_use]
     pub fn unordered(&self) -> &BTreeSet<Bytes> {
         &self.unordered
@@ -191,11 +193,12 @@ impl Role {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
-    /// 0 read, 1 write, 2 both; any other number is stored and means nothing.
+    /// 0 is READ, 1 is WRITE and 2 is READWRITE. etcd stores other numbers too, but they grant
+    /// nothing.
     pub kind: i32,
-    /// The key, or the first one.
+    /// The key, or the start of the range.
     pub key: Bytes,
-    /// As in requests: empty for one key, one zero byte for no end.
+    /// As in requests: empty for a single key, and one zero byte for an unbounded range.
     pub range_end: Bytes,
 }
 
@@ -204,8 +207,8 @@ impl Permission {
     pub const WRITE: i32 = 1;
     pub const BOTH: i32 = 2;
 
-    /// False without a key, or for an inverted range. Older releases stored such permissions, and
-    /// later ones refuse to grant them.
+    /// False for an empty key or an inverted range. Older etcd versions store such permissions, and
+    /// newer ones refuse to grant them.
     #[must_use]
     pub fn has_valid_range(&self) -> bool {
         let Self { key, range_end, .. } = self;

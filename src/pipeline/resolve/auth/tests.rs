@@ -1,4 +1,4 @@
-//! Permissions against the answers of the primary's own tree, and the order of permissions.
+//! Tests the permission tree against results from etcd's own, and the stored order of permissions.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -21,15 +21,15 @@ fn search(tree: &Tree, wanted: &Interval, is_point: bool) -> bool {
     }
 }
 
-/// Permissions, a request, and the answers of etcd's tree up to 3.6 and from 3.7 on.
+/// Permissions, a request, and the results of etcd's tree up to 3.6 and from 3.7.
 type Answered = (
     &'static [(&'static str, &'static str)],
     (&'static str, &'static str),
     [bool; 2],
 );
 
-/// Asked of the trees of etcd 3.6.14 and 3.7.1. Either the request or a permission is inverted or
-/// begins at the empty key.
+/// Results from the trees of etcd 3.6.14 and 3.7.1. In each case, the request or a permission is
+/// inverted or starts at the empty key.
 const ANSWERED: &[Answered] = &[
     (&[], ("a", "a"), [false, false]),
     (&[("a", "")], ("a", "a"), [true, true]),
@@ -73,7 +73,7 @@ const ANSWERED: &[Answered] = &[
 ];
 
 #[test]
-fn inverted_ranges_are_judged_as_etcd_does() {
+fn inverted_ranges_are_checked_as_in_etcd() {
     for (permissions, request, answers) in ANSWERED {
         for (ties, answer) in [Ties::Right, Ties::ByEnd].into_iter().zip(answers) {
             let tree = Tree::build(permissions.iter().copied().map(interval), ties);
@@ -92,7 +92,7 @@ fn any_regular() -> impl Strategy<Value = (Interval, bool)> {
 }
 
 proptest! {
-    /// So the tree is needed for nothing else.
+    /// This is why the tree is only needed for inverted ranges.
     #[test]
     fn for_ordinary_ranges_the_shape_of_the_tree_does_not_matter(
         permissions in prop::collection::vec(any_regular(), 0..20),
@@ -126,14 +126,14 @@ fn granted(permissions: &[Permission]) -> Role {
 }
 
 #[test]
-fn a_grant_replaces_only_the_first_of_its_key() {
+fn grant_replaces_only_the_first_permission_of_its_key() {
     let role = granted(&[
         permission(2, "k", ""),
         permission(2, "k", "z"),
         permission(0, "a", ""),
-        // Not the first of k, so it is added, and the stronger one stays.
+        // Does not match the first permission for k, so it is added and the stronger one remains.
         permission(1, "k", "z"),
-        // The first of k, so it is replaced.
+        // Matches the first permission for k, and replaces it.
         permission(0, "k", ""),
     ]);
     assert_eq!(
@@ -148,7 +148,7 @@ fn a_grant_replaces_only_the_first_of_its_key() {
 }
 
 #[test]
-fn a_revoke_takes_all_of_its_range() {
+fn revoke_removes_all_permissions_for_its_range() {
     let mut role = granted(&[
         permission(2, "k", ""),
         permission(2, "k", "z"),
@@ -159,7 +159,7 @@ fn a_revoke_takes_all_of_its_range() {
     assert_eq!(role, Role::new(vec![permission(2, "k", "")]));
 }
 
-/// Two permissions of k and four of others; one more of any key is the seventh.
+/// Two permissions for k and four for other keys. A seventh activates Go's Shell sort pass.
 fn six() -> Vec<Permission> {
     let mut all = vec![permission(0, "k", ""), permission(0, "k", "z")];
     all.extend(["l", "m", "n", "o"].map(|key| permission(0, key, "")));
@@ -167,14 +167,14 @@ fn six() -> Vec<Permission> {
 }
 
 #[test]
-fn the_order_of_seven_depends_on_the_build_of_etcd() {
+fn order_of_seven_permissions_depends_on_the_go_version() {
     let unordered = |new: &'static str| {
         let mut all = six();
         all.push(permission(0, new, ""));
         granted(&all).unordered
     };
-    // The seventh is compared with the first, which is the first of k, and changes places with it
-    // only if it is less.
+    // The seventh permission is compared with the first, which is for k, and they are swapped only
+    // if the seventh is less.
     assert_eq!(unordered("a"), [Bytes::from("k")].into());
     assert_eq!(unordered("p"), [].into());
 
@@ -186,7 +186,7 @@ fn the_order_of_seven_depends_on_the_build_of_etcd() {
         matches!(problem, Err(ResolveProblem::Undecided(_))),
         "{problem:?}"
     );
-    // Neither of the two can be replaced by this one.
+    // This range matches neither of the two, so their order is irrelevant.
     assert_eq!(grant(&mut role, permission(1, "k", "y")), Ok(()));
     assert_eq!(role.permissions().len(), 8);
     assert!(revoke(&mut role, &"k".into(), &"y".into()));
@@ -196,11 +196,11 @@ fn the_order_of_seven_depends_on_the_build_of_etcd() {
 }
 
 #[test]
-fn the_order_of_more_than_twelve_is_not_predicted() {
+fn order_of_more_than_twelve_permissions_is_not_predicted() {
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "l"];
     let mut all = vec![permission(0, "x", ""), permission(0, "x", "z")];
     all.extend(keys.map(|key| permission(0, key, "")));
-    // In ascending order nothing is ever out of order before.
+    // Grant in ascending order, so that no order is uncertain before the thirteenth permission.
     all.sort_by(|a, b| a.key.cmp(&b.key));
     let role = granted(&all);
     assert_eq!(role.permissions().len(), 13);

@@ -1,12 +1,13 @@
-//! The red-black tree in which the primary keeps a user's permissions.
+//! A model of the red-black interval tree in which etcd caches a user's permissions. The
+//! permission check only uses it if the request or a permission has an empty or inverted range.
 //!
-//! For ordinary requests the shape of the tree does not matter. For inverted ones it does: the
-//! search leaves out branches on the assumption that every interval begins before it ends. So the
-//! tree is built here as the primary builds it.
+//! For ordinary ranges the shape of the tree is irrelevant. For inverted ones it affects the
+//! result, because the search prunes branches on the assumption that every interval starts before
+//! it ends. The tree is therefore built exactly as etcd builds it.
 //!
 //! # Source
 //! The red-black and interval trees of Cormen et al., chapters 13 and 14, which etcd
-//! `pkg/adt/interval_tree.go` follows; the search and the order of equal intervals are etcd's own.
+//! `pkg/adt/interval_tree.go` follows. The search and the order of equal intervals are etcd's own.
 
 use std::cmp::Ordering;
 
@@ -14,16 +15,16 @@ use bytes::Bytes;
 
 use super::interval::{Interval, compare};
 
-/// Where an interval goes that begins where another does.
+/// Where an interval is inserted if it has the same start as an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ties {
-    /// To the right, up to 3.6.
+    /// Always to the right, up to 3.6.
     Right,
-    /// To the left if it ends earlier, from 3.7 on.
+    /// To the left if it ends earlier, from 3.7.
     ByEnd,
 }
 
-/// Permissions of one user for reading or for writing.
+/// The read permissions or the write permissions of one user.
 #[derive(Debug)]
 pub(super) struct Tree {
     nodes: Vec<Node>,
@@ -58,7 +59,7 @@ impl Tree {
         tree
     }
 
-    /// True if the search for one key meets an interval that holds it.
+    /// etcd's check for a single key: true if the search finds an interval that contains the key.
     pub(super) fn intersects(&self, wanted: &Interval) -> bool {
         let mut place = self.root;
         while let Some(node) = place.map(|at| &self.nodes[at]) {
@@ -72,7 +73,8 @@ impl Tree {
         false
     }
 
-    /// True if the intervals that a search for the range meets cover all of it without a gap.
+    /// etcd's check for a range: true if the intervals that the search visits cover it without a
+    /// gap.
     pub(super) fn contains(&self, wanted: &Interval) -> bool {
         let mut met = Vec::new();
         self.visit(self.root, wanted, &mut met);
@@ -181,7 +183,7 @@ impl Tree {
         usize::from(self.nodes[parent].children[LEFT] != Some(child))
     }
 
-    /// Moves a node down to `side`; its child on the other side takes its place.
+    /// Rotates a node down to `side`. Its child on the other side takes its place.
     fn rotate(&mut self, down: usize, side: usize) {
         let Some(up) = self.nodes[down].children[1 - side] else {
             return;
@@ -204,7 +206,7 @@ impl Tree {
         self.nodes[down].parent = Some(up);
     }
 
-    /// Sets the greatest end of the subtree at `place`, and gives it.
+    /// Computes `max` for every node of the subtree at `place`, and returns that of its root.
     fn set_max(&mut self, place: usize) -> Bytes {
         let mut max = self.nodes[place].interval.end.clone();
         for child in self.nodes[place].children.into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Alarms and their layers: one test for each rule.
+//! One test for each of etcd's rules for alarms and their apply layers.
 
 use super::fixture::*;
 use super::*;
@@ -40,13 +40,13 @@ fn published() -> Op {
 fn new(version: &str) -> Fixture {
     let mut f = Fixture::new();
     f.state.set_rules(rules_of(version));
-    // The release was the same all along.
+    // Raising and clearing an alarm resets the restart that `set_rules` implies.
     assert_eq!(f.done(raise(9, CORRUPT)).outcome, EntryOutcome::Effect);
     assert_eq!(f.done(clear(9, CORRUPT)).outcome, EntryOutcome::Effect);
     f
 }
 
-/// Auth is on, and entries come without credentials.
+/// Auth is enabled, and entries have no credentials.
 fn secured(version: &str) -> Fixture {
     let mut f = new(version);
     let mut auth = AuthState::new(true, 5);
@@ -121,7 +121,7 @@ fn alarms_of_undefined_types() {
             Ok(Resolution::NeedsValues(_)) | Err(_) => None,
         }
     };
-    // Some: whether it is stored; None: members crash.
+    // `Some` tells whether the alarm is stored; `None` means that members crash.
     assert_eq!(stored("3.4.45", 5, NONE), Some(true));
     assert_eq!(stored("3.4.45", 0, NONE), None);
     assert_eq!(stored("3.4.45", 5, 5), Some(true));
@@ -134,7 +134,7 @@ fn alarms_of_undefined_types() {
 }
 
 #[test]
-fn no_space_stops_what_takes_space() {
+fn nospace_rejects_requests_that_need_space() {
     for version in ["3.4.45", "3.5.1", "3.5.33", "3.6.0", "3.7.1"] {
         let mut f = new(version);
         f.done(raise(1, NO_SPACE));
@@ -156,7 +156,7 @@ fn no_space_stops_what_takes_space() {
 }
 
 #[test]
-fn nested_puts_take_space_in_newer_releases() {
+fn nospace_rejects_nested_puts_in_newer_versions() {
     for (version, is_stopped) in [
         ("3.4.45", false),
         ("3.5.32", false),
@@ -187,7 +187,7 @@ fn nested_puts_take_space_in_newer_releases() {
 }
 
 #[test]
-fn corruption_stops_the_keyspace_and_leases() {
+fn corrupt_rejects_key_and_lease_requests() {
     for version in ["3.4.45", "3.5.33", "3.6.14", "3.7.1"] {
         let mut f = new(version);
         f.done(raise(1, CORRUPT));
@@ -214,7 +214,7 @@ fn corruption_stops_the_keyspace_and_leases() {
 }
 
 #[test]
-fn from_3_6_on_layers_follow_from_the_set() {
+fn from_3_6_layers_depend_only_on_the_active_alarms() {
     let mut f = secured("3.6.14");
     f.done(raise(1, NO_SPACE));
     f.nothing(Op::DeleteRange(delete("a", "")), "user name is empty");
@@ -230,7 +230,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     let mut f = secured("3.5.33");
     f.nothing(Op::DeleteRange(delete("a", "")), "user name is empty");
     f.done(raise(1, NO_SPACE));
-    // Not checked any more; a member that had started since would refuse it.
+    // Permissions are no longer checked, but a member that restarted since would reject the delete.
     let resolved = f.done(Op::DeleteRange(delete("a", "")));
     assert_eq!(resolved.keys(), deletes(vec![single("a")]));
     let disagreement = |keys| {
@@ -245,7 +245,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     assert_eq!(resolved.disagreement, disagreement(vec![]));
     f.nothing(put_op(), "no space alarm");
 
-    // The other type takes the place of the first, and both go with it.
+    // CORRUPT replaces the NOSPACE layer, and clearing it removes both.
     f.done(raise(1, CORRUPT));
     f.nothing(put_op(), "corrupt alarm");
     f.done(clear(1, CORRUPT));
@@ -256,12 +256,12 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
 }
 
 #[test]
-fn in_3_5_36_an_alarm_replaces_only_that_of_the_other_type() {
+fn in_3_5_36_an_alarm_replaces_only_the_other_alarm_layer() {
     let mut f = secured("3.5.36");
     f.done(raise(1, NO_SPACE));
     f.nothing(Op::DeleteRange(delete("a", "")), "user name is empty");
     f.nothing(add_role("r"), "user name is empty");
-    // All members do the same, whenever they started.
+    // All members agree, no matter when they started.
     f.nothing(published(), "cluster information");
     f.nothing(Op::DeleteRange(delete("a", "")), "user name is empty");
     f.header = root_header();
@@ -285,7 +285,7 @@ fn only_the_first_alarm_of_a_type_and_the_last_change_layers() {
         f.nothing(put_op(), "corrupt alarm");
         f.done(clear(1, CORRUPT));
         if is_known {
-            // The other type is raised still, and its layer is gone all the same.
+            // NOSPACE is still active, but its layer has been removed.
             assert!(f.done(put_op()).disagreement.is_some());
         } else {
             f.nothing(put_op(), "no space alarm");
@@ -303,9 +303,9 @@ fn up_to_3_5_layers_are_not_known_once_a_member_started() {
         matches!(problem, ResolveProblem::MembersDisagree(_)),
         "{problem}"
     );
-    // Where all ways lead to the same the stream goes on.
+    // The stream continues if all possible layers give the same result.
     f.nothing(put_op(), "no space alarm");
-    // Clearing it makes all members equal.
+    // Clearing the alarm gives all members the same layers.
     f.done(clear(1, NO_SPACE));
     f.nothing(Op::DeleteRange(delete("a", "")), "user name is empty");
 }
@@ -315,7 +315,7 @@ fn up_to_3_5_layers_of_a_restored_alarm_are_not_known() {
     let mut f = secured("3.5.33");
     f.state.restore_alarm(MemberId(1), NO_SPACE);
     f.halts(Op::DeleteRange(delete("a", "")));
-    // Another alarm may have been cleared since, which would have let puts through again.
+    // Another alarm may have been cleared in the meantime, which would have allowed puts again.
     let stranger = std::mem::replace(&mut f.header, root_header());
     f.halts(put_op());
     f.state.set_rules(rules_of("3.6.14"));

@@ -1,4 +1,4 @@
-//! Users, roles and permissions: one test for each rule.
+//! One test for each of etcd's rules for users, roles and permissions.
 
 use super::fixture::*;
 use super::*;
@@ -99,7 +99,7 @@ enum Edit {
     },
 }
 
-/// The change of an entry, told as its difference from the previous state.
+/// The entry's change, as a list of differences from the previous state.
 fn edits(before: &AuthState, resolved: Resolved) -> Vec<Edit> {
     let change = resolved.change.auth.unwrap_or_default();
     let roles = change.roles.into_iter().map(|(name, role)| match role {
@@ -145,7 +145,7 @@ const WRITE: i32 = 1;
 const BOTH: i32 = 2;
 
 impl Fixture {
-    /// The changes of an op that raises the auth revision.
+    /// Asserts that the op increments the auth revision, and returns its changes.
     fn auth_changes(&mut self, op: Op) -> Vec<Edit> {
         let before = self.state.auth().clone();
         let revision = self.state.position().revision;
@@ -157,7 +157,7 @@ impl Fixture {
         edits(&before, resolved)
     }
 
-    /// Further entries come from this user, with the auth revision of now.
+    /// Sends the following entries as this user, with the current auth revision.
     fn login(&mut self, username: &str) {
         self.header = Header {
             id: 1,
@@ -166,7 +166,7 @@ impl Fixture {
         };
     }
 
-    /// Auth is on. `root` has role root, `u` may read and write from k to m and write at w.
+    /// Enables auth. `root` has the root role; `u` may read and write from k to m, and write w.
     fn secured(version: &str) -> Self {
         let mut f = Self::new();
         f.state.set_rules(rules_of(version));
@@ -198,7 +198,7 @@ impl Fixture {
 }
 
 #[test]
-fn users_and_roles_change_as_asked() {
+fn user_and_role_requests_are_applied() {
     let mut f = Fixture::new();
     let name = || "u".to_owned();
     assert_eq!(
@@ -215,7 +215,7 @@ fn users_and_roles_change_as_asked() {
             password: hash("hi!")
         }]
     );
-    // The same again is a change, too.
+    // Setting the same password again also increments the auth revision.
     f.auth_changes(change_password("u", "", "aGkh"));
     f.nothing(change_password("x", "", ""), "user name not found");
     f.nothing(
@@ -233,7 +233,7 @@ fn users_and_roles_change_as_asked() {
         f.auth_changes(grant_role("u", "r")),
         [user_roles("u", &["r"])]
     );
-    // Role root needs not exist.
+    // The root role does not have to exist.
     assert_eq!(
         f.auth_changes(grant_role("u", "root")),
         [user_roles("u", &["r", "root"])]
@@ -272,7 +272,7 @@ fn users_and_roles_change_as_asked() {
 }
 
 #[test]
-fn permissions_change_as_asked() {
+fn permission_requests_are_applied() {
     let mut f = Fixture::new();
     f.auth_changes(add_role("r"));
     let permissions = |f: &mut Fixture, op| {
@@ -287,7 +287,7 @@ fn permissions_change_as_asked() {
         permissions(&mut f, permit("r", BOTH, "k", "m")),
         [(2, "k".into())]
     );
-    // The same again counts.
+    // Repeating a grant also increments the auth revision.
     assert_eq!(
         permissions(&mut f, permit("r", BOTH, "k", "m")),
         [(2, "k".into())]
@@ -363,7 +363,7 @@ fn auth_is_enabled_only_with_a_root() {
 }
 
 #[test]
-fn changes_of_users_need_an_admin_of_any_revision() {
+fn auth_changes_need_an_admin_but_no_current_auth_revision() {
     let mut f = Fixture::secured("3.5.33");
     for (username, reason) in [
         ("", "user name is empty"),
@@ -395,7 +395,7 @@ fn changes_of_users_need_an_admin_of_any_revision() {
 }
 
 #[test]
-fn credentials_are_judged_in_order() {
+fn credentials_are_checked_in_order() {
     let mut f = Fixture::secured("3.5.33");
     let now = f.state.auth().revision();
     let mut put_as = |username: &str, auth_revision, reason: Option<&'static str>| {
@@ -426,7 +426,7 @@ fn credentials_are_judged_in_order() {
 }
 
 #[test]
-fn keys_must_lie_in_the_ranges_of_the_user() {
+fn keys_must_be_within_the_permitted_ranges() {
     let mut f = Fixture::secured("3.5.33");
     f.changes(Op::Put(put("k", "")));
     f.denied(Op::Put(put("m", "")));
@@ -435,7 +435,7 @@ fn keys_must_lie_in_the_ranges_of_the_user() {
     f.nothing(Op::DeleteRange(delete("k5", "m")), "no key changes");
     f.denied(Op::DeleteRange(delete("k5", "n")));
     f.denied(Op::DeleteRange(delete("k", ALL)));
-    // A key that is read back must be readable; one whose value is only kept need not be.
+    // `prev_kv` needs read access, and `ignore_value` does not.
     f.changes(Op::Put(put("w", "")));
     let prev_kv = true;
     f.denied(Op::Put(PutRequest {
@@ -458,7 +458,7 @@ fn keys_must_lie_in_the_ranges_of_the_user() {
 }
 
 #[test]
-fn touching_permissions_join_up() {
+fn adjacent_permissions_are_combined() {
     let mut f = Fixture::secured("3.5.33");
     f.login("root");
     f.auth_changes(permit("r", WRITE, "m", "p"));
@@ -484,13 +484,13 @@ fn a_txn_is_checked_in_both_branches() {
     f.denied(Op::Txn(txn(reads("z"), vec![op(put("k1", ""))], vec![])));
     f.denied(Op::Txn(txn(reads("w"), vec![op(put("k1", ""))], vec![])));
     f.changes(Op::Txn(txn(reads("k"), vec![op(put("k1", ""))], vec![])));
-    // Nothing to check: passes with any header.
+    // An empty Txn has nothing to check, so it passes with any header.
     f.header = Header::default();
     f.nothing(run(vec![], vec![]), "no key changes");
 }
 
 #[test]
-fn nested_ops_are_checked_by_newer_releases() {
+fn nested_ops_are_checked_by_newer_versions() {
     let inner = || nested(vec![op(put("z", ""))]);
     let reading = || {
         op(txn(
@@ -541,7 +541,7 @@ fn a_nested_range_is_never_dropped() {
 }
 
 #[test]
-fn a_lease_with_keys_of_others_is_out_of_bounds() {
+fn using_a_lease_needs_write_access_to_all_its_keys() {
     let direct = || Op::Put(put_leased("k2", "", 7));
     let in_txn = || always(vec![op(put_leased("k2", "", 7))]);
     for (version, in_txn_denied) in [
@@ -571,7 +571,7 @@ fn a_lease_with_keys_of_others_is_out_of_bounds() {
 }
 
 #[test]
-fn old_credentials_of_an_admin_revoke_leases_in_newer_releases() {
+fn stale_admin_credentials_revoke_leases_in_newer_versions() {
     for (version, is_refused) in [
         ("3.4.26", true),
         ("3.4.27", false),
@@ -592,7 +592,7 @@ fn old_credentials_of_an_admin_revoke_leases_in_newer_releases() {
 }
 
 #[test]
-fn grants_and_compactions_need_no_rights() {
+fn grants_and_compactions_need_no_permissions() {
     let mut f = Fixture::secured("3.5.33");
     f.header = Header::default();
     assert_eq!(f.done(grant(8, 60)).outcome, EntryOutcome::Effect);
@@ -605,7 +605,7 @@ fn grants_and_compactions_need_no_rights() {
 }
 
 #[test]
-fn only_the_proposer_needs_rights_for_top_level_ranges() {
+fn only_the_proposer_checks_permissions_of_top_level_ranges() {
     let secret = || RangeRequest {
         key: "secret".into(),
         ..RangeRequest::default()
@@ -637,10 +637,10 @@ fn only_the_proposer_needs_rights_for_top_level_ranges() {
 }
 
 #[test]
-fn inverted_ranges_next_to_puts_are_judged_by_the_tree() {
+fn inverted_ranges_next_to_puts_are_checked_with_the_tree() {
     let ask = || always(vec![op(put("k1", "")), op(delete("l", "k"))]);
     Fixture::secured("3.5.33").changes(ask());
-    // A permission inside the inverted range hides the one around it.
+    // Another permission with the same start makes the search miss the enclosing one.
     let mut f = Fixture::secured("3.5.33");
     f.login("root");
     f.auth_changes(permit("r", BOTH, "k", ""));
@@ -662,7 +662,7 @@ fn passwords_come_in_three_forms() {
     };
     let clear = |text: &'static str| Password::Clear(Secret::new(text));
     let rows = [
-        // Hashed by the proposer.
+        // Hashed by the proposing member.
         (
             "3.5.0",
             add("", "aGk=", options(false)),
@@ -673,7 +673,7 @@ fn passwords_come_in_three_forms() {
             add("p", "aGk=", None),
             Some((Login::Password, hash("hi"))),
         ),
-        // Written by 3.4 and applied by a newer release.
+        // Proposed by 3.4 and applied by a newer version.
         (
             "3.6.0",
             add("p", "", None),
@@ -690,7 +690,7 @@ fn passwords_come_in_three_forms() {
             Some((Login::NoPassword, Password::None)),
         ),
         ("3.6.0", add("p", "!", None), None),
-        // 3.4 knows no hashes.
+        // 3.4 ignores the hash.
         (
             "3.4.23",
             add("p", "aGk=", options(false)),
@@ -735,7 +735,7 @@ fn passwords_come_in_three_forms() {
 }
 
 #[test]
-fn changing_a_password_depends_on_how_the_user_was_made() {
+fn password_change_depends_on_the_user_options() {
     let changed = |version, login, op| {
         let mut f = Fixture::new();
         f.state.set_rules(rules_of(version));
@@ -778,7 +778,7 @@ fn changing_a_password_depends_on_how_the_user_was_made() {
 }
 
 #[test]
-fn no_password_is_ever_shown() {
+fn debug_output_contains_no_password() {
     let mut f = Fixture::new();
     f.state.set_rules(rules_of("3.4.23"));
     let resolved = f.done(Op::AuthUserAdd(etcdpb::AuthUserAddRequest {
@@ -793,8 +793,7 @@ fn no_password_is_ever_shown() {
     );
 }
 
-/// Auth is on in a release whose members may see former records of users, and the last entry is
-/// requested by `u`, who got role root and lost it again.
+/// Enables auth, grants and revokes the root role of `u`, and sends the following entries as `u`.
 fn former_root(version: &str) -> Fixture {
     let mut f = Fixture::secured(version);
     f.login("root");
@@ -807,7 +806,7 @@ fn former_root(version: &str) -> Fixture {
 const SEEN: &str = "the requester lost role root, which etcd 3.5 may not notice at once";
 
 #[test]
-fn a_deleted_admin_may_still_be_seen() {
+fn deleted_admin_may_still_be_read_from_a_stale_record() {
     for version in ["3.4.23", "3.5.2", "3.5.3", "3.5.33", "3.6.0", "3.7.1"] {
         let mut f = Fixture::secured(version);
         f.login("root");
@@ -827,28 +826,28 @@ fn a_deleted_admin_may_still_be_seen() {
             f.nothing(add_role("x"), "user name not found");
             f.denied(Op::Put(put("x", "")));
         }
-        // A user who has no role root anyway is not looked up for it.
+        // A stale auth revision is rejected before the user's record is read.
         f.header.auth_revision -= 1;
         f.nothing(Op::Put(put("x", "")), "auth revision is old");
     }
 }
 
 #[test]
-fn a_former_record_needs_others_written_around_the_change() {
+fn stale_record_needs_other_users_written_before_and_after() {
     let mut f = former_root("3.5.33");
     f.denied(add_role("x"));
     f.login("root");
-    // b comes before u, and is written after it.
+    // b sorts before u, and is written after it.
     f.auth_changes(add_user("b", ""));
     f.login("u");
     assert_eq!(
         f.halts(add_role("x")),
         ResolveProblem::MembersDisagree(SEEN)
     );
-    // The rights that u has through other roles do not depend on the record.
+    // The permissions that u has through other roles do not depend on the record.
     f.changes(Op::Put(put("k1", "")));
 
-    // Two batches without a user, and nothing is left.
+    // No stale record survives two backend batches without a user.
     for _ in 0..19_998 {
         f.changes(Op::Put(put("k1", "")));
     }
@@ -857,9 +856,9 @@ fn a_former_record_needs_others_written_around_the_change() {
     f.denied(add_role("x"));
 }
 
-/// The rules follow the lowest release, and change with the last member that starts for them.
+/// The rules follow the lowest version, so they only change when the last member is upgraded.
 #[test]
-fn a_former_record_outlives_an_upgrade() {
+fn stale_record_is_tracked_across_an_upgrade() {
     let mut f = former_root("3.5.29");
     f.login("root");
     f.auth_changes(add_user("b", ""));
@@ -871,9 +870,9 @@ fn a_former_record_outlives_an_upgrade() {
     );
 }
 
-/// Who goes on from a ledger is as careful as who saw it all.
+/// An instance that resumes from the ledger must halt just like one that saw all entries.
 #[test]
-fn a_former_record_outlives_a_restart() {
+fn stale_record_is_tracked_across_a_restart() {
     let mut f = former_root("3.5.33");
     f.login("root");
     let mut restored = f.state.clone();
@@ -891,7 +890,7 @@ fn a_former_record_outlives_a_restart() {
 }
 
 #[test]
-fn a_new_admin_may_not_be_seen_yet() {
+fn stale_record_may_hide_a_new_admin() {
     let mut f = Fixture::secured("3.5.33");
     f.login("root");
     for op in [

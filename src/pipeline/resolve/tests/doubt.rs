@@ -1,12 +1,12 @@
-//! Every short history on a primary that runs one of two releases, and the resolver does not know
-//! which.
+//! Tests all short histories on a primary that runs one of two etcd versions, where the resolver
+//! does not know which.
 
 use itertools::Itertools as _;
 
 use super::fixture::*;
 use super::*;
 
-/// With three voters 3.6 applies a Txn beside a Range at a future revision, and 3.7 refuses it.
+/// With three voters, 3.6 applies a Txn that has a Range at a future revision, and 3.7 rejects it.
 fn doubtful(write: RequestOp) -> Op {
     always(vec![op(range_at(1_000)), write])
 }
@@ -27,7 +27,7 @@ fn ops() -> Vec<Op> {
     ]
 }
 
-/// False if it halts.
+/// Asserts that the resolver tracks the primary. Returns false if it halts.
 fn follows(release: &str, ops: &[Op]) -> bool {
     let entries: Vec<Entry> = (5..)
         .zip(ops)
@@ -77,11 +77,11 @@ fn follows(release: &str, ops: &[Op]) -> bool {
 }
 
 #[test]
-fn an_entry_is_settled_as_the_primary_applied_it_or_not_at_all() {
+fn ambiguous_entry_is_resolved_correctly_or_halts() {
     let all = ops();
     for release in ["3.6.14", "3.7.1"] {
         for history in (0..4).map(|_| ops()).multi_cartesian_product() {
-            // Only a plain request with the very same write can hide which entry made a revision.
+            // Only a plain request with an identical write can hide which entry created a revision.
             let has_twin = history.contains(&all[0]) && history.contains(&all[2]);
             let repeats_after_grant = history.contains(&all[7])
                 && all[..2]

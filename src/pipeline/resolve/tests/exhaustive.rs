@@ -1,5 +1,6 @@
-//! Every history of up to four ops over two keys and two leases: each put, delete, grant, revoke
-//! and compaction, and one Txn for each way in which requests of a Txn can meet.
+//! Compares the resolver with the model on all histories of up to four ops on two keys and two
+//! leases. The ops are every put, delete, grant, revoke and compaction, and one Txn for each way in
+//! which the requests of a Txn can interact.
 
 use super::harness::{Continuation, Trio};
 use super::*;
@@ -13,7 +14,7 @@ fn alphabet() -> Vec<Op> {
     let always = |ops| Op::Txn(txn(vec![], ops, vec![]));
     let a_exists = || vec![compare(1, 0, "a", TargetUnion::Version(0))];
     vec![
-        // every put, with each lease or none, and keeping the current value or lease
+        // Puts with each lease or none, and with `ignore_value` or `ignore_lease`.
         Op::Put(put("a", "1")),
         Op::Put(put_leased("a", "2", 1)),
         Op::Put(put_leased("a", "2", 2)),
@@ -28,7 +29,7 @@ fn alphabet() -> Vec<Op> {
             ignore_lease: true,
             ..put_value_kept("b", 0)
         }),
-        // every delete
+        // Every form of delete.
         Op::DeleteRange(delete("a", "")),
         Op::DeleteRange(delete("b", "")),
         Op::DeleteRange(delete("a", "b")),
@@ -39,22 +40,22 @@ fn alphabet() -> Vec<Op> {
         revoke(2),
         compact(2),
         compact(3),
-        // delete everything and put anew, or put first
+        // Deletes all keys and puts one again, or creates the keys.
         run(txn(
             a_exists(),
             vec![op(delete("a", ALL)), op(put_leased("b", "3", 1))],
             vec![op(put("a", "4")), op(put("b", "4"))],
         )),
-        // the second put keeps the write of the first, or of an earlier entry
+        // Puts that keep the value from this Txn, and the lease from an earlier entry.
         always(vec![
             op(delete("b", ALL)),
             op(put("b", "5")),
             op(put_value_kept("b", 0)),
             op(put_lease_kept("a", "6")),
         ]),
-        // a crash if a exists
+        // Crashes the members if key a exists.
         always(vec![op(delete("a", ALL)), op(put_value_kept("a", 0))]),
-        // nested: decided before the first put, deleted by the second sibling
+        // Nested Txns: the compare ignores the first put, and the second sibling deletes that key.
         always(vec![
             op(put_leased("b", "7", 2)),
             op(txn(a_exists(), vec![op(put("a", "7"))], vec![])),
@@ -69,7 +70,7 @@ fn alphabet() -> Vec<Op> {
             vec![op(put("a", "9"))],
             vec![op(delete("b", "")), op(range_at(3))],
         )),
-        // numbers of one key, and of all keys
+        // Numeric compares on one key and on all keys.
         run(txn(
             vec![
                 compare(0, 4, "a", TargetUnion::Lease(1)),

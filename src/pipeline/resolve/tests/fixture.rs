@@ -1,11 +1,11 @@
-//! A small state to try single entries on, and short names for the results.
+//! A small primary state for testing single entries, and helpers for the expected results.
 
 use super::*;
 use crate::etcd::ids::LeaseId;
 use crate::etcd::range::KeyRange;
 use crate::pipeline::plan::Put;
 
-/// The keys of a change, without their revisions.
+/// The puts and deletes of a change, without their revisions.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Keys {
     pub(super) puts: Vec<Put>,
@@ -34,12 +34,12 @@ impl Resolved {
 
 pub(super) struct Fixture {
     pub(super) state: PrimaryState,
-    /// The credentials of the entries that follow.
+    /// The credentials for the following entries.
     pub(super) header: Header,
 }
 
 impl Fixture {
-    /// a, b and c written in revisions 2 to 4, b with lease 7.
+    /// Puts a, b and c at revisions 2 to 4. Key b has lease 7.
     pub(super) fn new() -> Self {
         let mut fixture = Self {
             state: PrimaryState::new(settings(), Position::START),
@@ -81,7 +81,7 @@ impl Fixture {
         problem
     }
 
-    /// Asserts that the op does nothing for this reason.
+    /// Asserts that the op has no effect, for the given reason.
     pub(super) fn nothing(&mut self, op: Op, reason: &'static str) {
         let kind = op.kind();
         let before = self.state.position();
@@ -101,7 +101,7 @@ impl Fixture {
         assert_eq!(resolved, expected);
     }
 
-    /// The net changes of an op that makes a revision.
+    /// Asserts that the op creates a revision, and returns its net changes.
     pub(super) fn changes(&mut self, op: Op) -> Keys {
         let before = self.state.position().revision;
         let resolved = self.done(op);
@@ -111,7 +111,7 @@ impl Fixture {
         resolved.keys()
     }
 
-    /// Created, modified, version and lease of a key.
+    /// The create revision, mod revision, version and lease of a key.
     pub(super) fn meta(&self, key: &str) -> Option<(i64, i64, i64, i64)> {
         let meta = self.state.key(key.as_bytes())?;
         Some((meta.created.0, meta.modified.0, meta.version, meta.lease.0))
@@ -122,7 +122,7 @@ impl Fixture {
         lease.keys().collect()
     }
 
-    /// Whether a compare on this state holds.
+    /// Whether a compare succeeds on this state.
     pub(super) fn holds(&self, compare: Compare) -> bool {
         let mut copy = Self {
             state: self.state.clone(),

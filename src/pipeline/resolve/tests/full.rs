@@ -1,4 +1,5 @@
-//! Random histories with users, roles and alarms, for every release that has rules of its own.
+//! Compares the resolver with the model on random histories that include users, roles and alarms,
+//! for etcd versions with different rules.
 
 use proptest::prelude::*;
 
@@ -28,7 +29,7 @@ const RELEASES: [Release; 17] = [
     (7, 1),
 ];
 
-/// The auth revision of a header, compared with the primary's.
+/// A header's auth revision relative to the primary's.
 #[derive(Clone, Copy, Debug)]
 enum Age {
     Missing,
@@ -153,7 +154,7 @@ fn any_proposal() -> impl Strategy<Value = Proposal> {
     (username, age, op).prop_map(|(username, age, op)| Proposal { username, age, op })
 }
 
-/// Puts a root, a user u and a role r there and enables auth.
+/// Creates root, user u and role r, and enables auth.
 fn preamble() -> Vec<Proposal> {
     let perm = |kind, key: &'static str, end: &'static str| {
         Op::AuthRoleGrantPermission(etcdpb::AuthRoleGrantPermissionRequest {
@@ -203,7 +204,7 @@ struct Run {
     model: Full,
 }
 
-/// A way in which members may take an entry.
+/// How a member applies an entry: its layers, and whether it is the proposer.
 type Way = (Gates, bool);
 
 impl Run {
@@ -223,8 +224,8 @@ impl Run {
         }
     }
 
-    /// The majority's way, if there is one, and the others; each with whether the first is known to
-    /// be the majority's over it.
+    /// Returns the reference way of applying an entry and the alternatives. Each alternative has a
+    /// flag that is true if the reference is known to outvote it.
     fn ways(&self) -> (Way, Vec<(Way, bool)>) {
         let fresh = self.model.fresh_gates();
         let gates = if self.release.0 >= 6 {
@@ -246,7 +247,7 @@ impl Run {
         Ok(model)
     }
 
-    /// False at a halt.
+    /// Returns false if the resolver halts.
     fn feed(&mut self, proposal: &Proposal) -> bool {
         let op = &proposal.op;
         let header = proposal.header(self.model.auth_revision);
@@ -258,7 +259,7 @@ impl Run {
         let differing: Vec<_> = otherwise.filter(|(model, _)| *model != after).collect();
         let crashes = after == Err(Crash) || differing.iter().any(|(m, _)| *m == Err(Crash));
 
-        // The model knows nothing of records that members may still see.
+        // The model does not simulate stale user records.
         let is_former = self.state.former.may_be_seen(&header.username);
         let resolved = match resolve(&mut self.state, &self.standby, &header, op) {
             Ok(resolved) => resolved,
@@ -276,7 +277,7 @@ impl Run {
                 assert!(self.release >= [(4, 34), (5, 16)][usize::from(self.release.0 > 4)]);
                 return false;
             }
-            // More than six permissions, of which several are for one key.
+            // A role has more than six permissions, several of them for the same key.
             Err(ResolveProblem::Undecided(_)) => {
                 let rights = self.model.roles.values();
                 assert!(rights.into_iter().any(|rights| rights.len() > 6), "{op:?}");
@@ -338,10 +339,11 @@ impl Run {
 }
 
 proptest! {
-    /// State and standby equal the model of the release after each entry, members disagree where
-    /// its ways part, and a history ends at a halt that the model sees the cause of.
+    /// After each entry, the state and the standby match the version's model, and a disagreement is
+    /// reported exactly if the model's members differ. A history ends at a halt, whose cause the
+    /// model must confirm.
     #[test]
-    fn random_histories_of_every_release_equal_the_model(
+    fn random_histories_of_every_version_equal_the_model(
         release in prop::sample::select(RELEASES.to_vec()),
         voters in prop_oneof![6 => Just(3_usize), 2 => Just(1), 1 => Just(2)],
         begins_secured in prop::bool::weighted(0.8),

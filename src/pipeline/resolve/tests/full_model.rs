@@ -1,17 +1,17 @@
-//! The naive etcd with users, roles and alarms in front, for every release.
+//! Extends the naive model of etcd with users, roles, alarms and the differences between versions.
 //!
-//! It shares no rule with the resolver: releases are told apart by number on the spot,
-//! permissions by trying keys.
+//! It shares no code with the resolver: it compares version numbers inline, and checks permissions
+//! by trying individual keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Crash, Model};
 use super::*;
 
-/// Minor and patch release.
+/// The minor and patch version.
 pub(super) type Release = (u32, u32);
 
-/// Whether a member checks permissions, stops requests that take space, stops everything.
+/// Whether a member has the auth, NOSPACE and CORRUPT layers.
 pub(super) type Gates = (bool, bool, bool);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -21,12 +21,12 @@ pub(super) struct Full {
     pub(super) auth_revision: u64,
     /// Roles by user.
     pub(super) users: BTreeMap<String, BTreeSet<String>>,
-    /// Key, range end and type by role.
+    /// Each role's permissions, as key, range end and type.
     pub(super) roles: BTreeMap<String, Vec<(Bytes, Bytes, i32)>>,
     pub(super) alarms: BTreeSet<(u64, i32)>,
-    /// Of a member up to 3.5 that never started anew.
+    /// The layers of a member up to 3.5 that has never restarted.
     pub(super) online: Gates,
-    /// A member started since these gates were set.
+    /// Whether a member has started since `online` was set.
     pub(super) started: bool,
 }
 
@@ -44,7 +44,7 @@ impl Full {
         }
     }
 
-    /// The gates of a member that started just now.
+    /// The layers of a member that has just started.
     pub(super) fn fresh_gates(&self) -> Gates {
         let raised = |kind| self.alarms.iter().any(|(_, raised)| *raised == kind);
         (true, raised(1), raised(2))
@@ -288,7 +288,7 @@ impl Full {
     }
 }
 
-/// For switches that came with a patch of 3.4 and one of 3.5 and are on ever since.
+/// Selects the threshold for a rule that was introduced in one patch of 3.4 and one of 3.5.
 fn release_row(release: Release) -> usize {
     usize::from(release.0 > 4)
 }
@@ -312,7 +312,7 @@ fn takes_space(release: Release, op: &Op) -> bool {
     }
 }
 
-/// One key out of every stretch between two ends that a test can name.
+/// One key from every interval between two range boundaries that the tests use.
 const POINTS: [&[u8]; 12] = [
     b"a", b"a\0", b"b", b"b\0", b"c", b"c\0", b"d", b"d\0", b"dd", b"dd\0", b"e", b"e\0",
 ];

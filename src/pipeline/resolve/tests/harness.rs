@@ -1,4 +1,5 @@
-//! A resolver, a model and a standby, fed with the same ops and compared after each.
+//! Feeds the same ops to a resolver, the model and a simulated standby, and compares them after
+//! each op.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +15,16 @@ pub(super) struct Trio {
     standby: Standby,
 }
 
-/// The contents of a standby that received only net changes.
+/// The contents of a standby that receives only the net changes.
 #[derive(Clone, Default)]
 pub(super) struct Standby {
     /// Value and lease by key.
     keys: BTreeMap<Bytes, (Bytes, LeaseId)>,
-    /// The TTL of each lease that it was told of.
+    /// The TTL of each lease.
     leases: BTreeMap<LeaseId, i64>,
 }
 
-/// Whether a history can go on.
+/// Whether a history can continue.
 #[derive(Debug, PartialEq)]
 pub(super) enum Continuation {
     Continues,
@@ -47,7 +48,7 @@ impl Trio {
     /// Feeds the op to all three and asserts that they agree.
     pub(super) fn feed(&mut self, op: &Op) -> Continuation {
         let before = self.model.clone();
-        // The majority's way is the proposer's if it is alone.
+        // The majority has the proposer's view only if there is a single voter.
         let modelled = self.model.apply(op, self.voters == 1);
         let (mut other, mut otherwise) = (self.model.clone(), Ok(()));
         if matches!(op, Op::Txn(_)) {
@@ -83,7 +84,7 @@ impl Trio {
         Continuation::Continues
     }
 
-    /// Every halt has a cause that the model sees, too.
+    /// Asserts that the model confirms the cause of a halt.
     fn assert_halt_is_due(
         &self,
         op: &Op,
@@ -103,12 +104,12 @@ impl Trio {
             }
             other => panic!("{other:?} for {op:?}"),
         }
-        // An error leaves the state as it was.
+        // An error leaves the state unchanged.
         assert_equal(&self.state, &self.standby, before);
     }
 }
 
-/// Resolves the next entry, with values from the standby if it needs them.
+/// Resolves the next entry, fetching values from the standby as needed.
 pub(super) fn resolve(
     state: &mut PrimaryState,
     standby: &Standby,
@@ -143,7 +144,7 @@ pub(super) fn resolve(
     }
 }
 
-/// Asserts the invariants of every outcome.
+/// Asserts the invariants that apply to every resolved entry.
 pub(super) fn assert_well_formed(resolved: &Resolved, before: &Model, after: &Model) {
     for range in resolved.change.deletes.iter() {
         assert_eq!(resolved.change.puts_in(range).count(), 0);

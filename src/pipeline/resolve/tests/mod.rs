@@ -1,5 +1,6 @@
-//! The resolver against single rules, against a naive model on random histories, and against the
-//! same model on every short history.
+//! Tests of the resolver, and their request builders. `rules`, `auth` and `alarms` test one apply
+//! rule at a time. `random`, `full` and `exhaustive` compare the resolver with a naive model of
+//! etcd on random histories and on all short ones. `doubt` covers an unknown etcd version.
 
 mod alarms;
 mod auth;
@@ -26,7 +27,7 @@ use crate::etcd::pb::etcdpb::{
 };
 use crate::pipeline::entry::{Header, LeftOut, Op};
 
-/// A range end that is no end.
+/// The range end that means "all keys from the start key".
 const ALL: &[u8] = &[0];
 
 fn settings() -> ResolverSettings {

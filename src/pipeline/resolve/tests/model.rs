@@ -1,4 +1,5 @@
-//! A naive etcd: keeps whole values, executes every request on the spot, one after the other.
+//! A naive model of etcd's keys and leases, used as the reference for the resolver. It stores whole
+//! values and executes each request directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +20,11 @@ pub(super) struct Model {
     pub(super) leases: BTreeMap<i64, i64>,
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// Revisions that deleted a key and put it again.
+    /// Revisions that deleted and re-put a key.
     pub(super) reputs: BTreeSet<i64>,
 }
 
-/// The members crash.
+/// The members crash on the entry.
 #[derive(Debug, PartialEq)]
 pub(super) struct Crash;
 
@@ -38,7 +39,8 @@ impl Model {
         }
     }
 
-    /// Applies an op as the proposer does, or as the others do.
+    /// Applies an op as the proposing member does if `proposes`, and otherwise as the other members
+    /// do.
     pub(super) fn apply(&mut self, op: &Op, proposes: bool) -> Result<(), Crash> {
         match op {
             Op::Put(put) => {

@@ -1,4 +1,4 @@
-//! Random histories.
+//! Compares the resolver with the model on random histories of key and lease requests.
 
 use proptest::prelude::*;
 
@@ -43,11 +43,11 @@ fn any_put() -> impl Strategy<Value = PutRequest> {
     )
 }
 
-/// Which ranges are drawn.
+/// Which ranges are generated.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Spans {
     All,
-    /// None whose end is before its key.
+    /// No empty or inverted ranges.
     Ordinary,
 }
 
@@ -84,7 +84,7 @@ fn any_range(spans: Spans) -> impl Strategy<Value = RangeRequest> {
 
 fn any_compare(spans: Spans) -> impl Strategy<Value = Compare> {
     let own = prop_oneof![3 => 0_i32..5, 2 => Just(3)];
-    // Mostly the target that the operand belongs to, now and then another or an unknown one.
+    // Usually the target that matches the operand; occasionally another or an unknown one.
     let target = prop_oneof![9 => Just(None), 1 => (-1_i32..7).prop_map(Some)];
     let result = prop_oneof![12 => 0_i32..4, 1 => Just(9)];
     let operand = (own, -1_i64..9, value(), prop::bool::weighted(0.95));
@@ -137,8 +137,8 @@ pub(super) fn any_op(spans: Spans) -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// State, standby and leases equal the model's after each entry; a history ends at a halt that
-    /// the model sees the cause of.
+    /// After each entry, the state, the standby and the leases match the model. A history ends at a
+    /// halt, whose cause the model must confirm.
     #[test]
     fn random_histories_equal_the_model(
         voters in 1_usize..4,

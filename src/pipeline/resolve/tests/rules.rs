@@ -1,4 +1,4 @@
-//! One test for each rule, with whole outputs.
+//! One test for each of etcd's rules for keys, transactions, compares, compactions and leases.
 
 use super::fixture::*;
 use super::*;
@@ -48,7 +48,7 @@ fn a_put_can_keep_value_and_lease() {
         puts(vec![given("c", "9", 7)])
     );
     assert_eq!(f.attached(7), [b"c"]);
-    // A value beside ignore_value is not written.
+    // A value that is sent along with `ignore_value` is not written.
     let both = PutRequest {
         value: "8".into(),
         ..put_value_kept("c", 0)
@@ -66,7 +66,7 @@ fn puts_are_refused_for_a_missing_lease_or_key() {
 }
 
 #[test]
-fn deletes_take_every_form_of_range() {
+fn deletes_accept_every_form_of_range() {
     let gone = |start: &'static str, end: &'static [u8]| {
         let mut f = Fixture::new();
         let changes = f.changes(Op::DeleteRange(delete(start, end)));
@@ -89,7 +89,7 @@ fn deletes_take_every_form_of_range() {
 }
 
 #[test]
-fn a_key_deleted_and_put_again_is_fresh() {
+fn recreated_key_starts_at_version_1() {
     let mut f = Fixture::new();
     f.changes(Op::DeleteRange(delete("b", "")));
     assert!(f.attached(7).is_empty());
@@ -98,7 +98,7 @@ fn a_key_deleted_and_put_again_is_fresh() {
 }
 
 #[test]
-fn a_range_delete_is_split_around_what_is_put_again() {
+fn range_delete_is_split_around_a_key_that_is_put_again() {
     let mut f = Fixture::new();
     let changes = f.changes(always(vec![op(delete("a", ALL)), op(put("b", "9"))]));
     assert_eq!(
@@ -112,7 +112,7 @@ fn a_range_delete_is_split_around_what_is_put_again() {
         }
     );
     assert_eq!(f.meta("b"), Some((5, 5, 1, 0)));
-    // Now only b is left, so neither side of it holds a key.
+    // Only b is left now, so the ranges on both sides of it are empty.
     let changes = f.changes(always(vec![op(delete("a", ALL)), op(put("b", "9"))]));
     assert_eq!(changes, puts(vec![given("b", "9", 0)]));
 }
@@ -122,13 +122,13 @@ fn a_new_key_put_and_deleted_leaves_nothing_but_a_revision() {
     let mut f = Fixture::new();
     let changes = f.changes(always(vec![op(put("n", "1")), op(delete("n", ""))]));
     assert_eq!(changes, Keys::default());
-    // One that existed is deleted.
+    // A key that existed before is deleted.
     let changes = f.changes(always(vec![op(put("a", "1")), op(delete("a", ""))]));
     assert_eq!(changes, deletes(vec![single("a")]));
 }
 
 #[test]
-fn many_writes_of_one_key_come_to_the_last() {
+fn repeated_writes_of_a_key_reduce_to_the_last() {
     let mut f = Fixture::new();
     let changes = f.changes(always(vec![
         op(put("c", "4")),
@@ -198,12 +198,12 @@ fn a_txn_is_refused_as_a_whole() {
     for (bad, reason) in refused {
         f.nothing(always(vec![good(), bad]), reason);
     }
-    // Judged by the state before the entry, so a put before does not help.
+    // Puts are checked against the state before the entry, so an earlier put does not help.
     f.nothing(
         always(vec![good(), op(put_value_kept("g", 0))]),
         "key not found",
     );
-    // A branch that does not run is not checked.
+    // The branch that is not taken is not checked.
     let changes = f.changes(Op::Txn(txn(
         vec![],
         vec![good()],
@@ -222,7 +222,7 @@ fn a_txn_without_writes_makes_no_revision() {
 }
 
 #[test]
-fn ranges_between_compact_and_current_revision_are_let_through() {
+fn ranges_between_compact_and_current_revision_are_accepted() {
     let mut f = Fixture::new();
     let at = |revision| always(vec![op(put("g", "")), nested(vec![op(range_at(revision))])]);
     f.changes(at(-1));
@@ -236,7 +236,7 @@ fn ranges_between_compact_and_current_revision_are_let_through() {
 }
 
 #[test]
-fn only_the_proposer_judges_top_level_ranges() {
+fn only_the_proposer_checks_top_level_ranges() {
     let ask = || always(vec![op(put("d1", "")), op(range_at(100_000))]);
     let reason = "range at a future revision";
     let disagreement = || Disagreement {
@@ -267,7 +267,7 @@ fn only_the_proposer_judges_top_level_ranges() {
     new.state.set_rules(rules_of("3.7.1"));
     new.nothing(ask(), reason);
 
-    // All refuse, or nothing would have changed anyway.
+    // No disagreement if all members reject the Txn, or if it has no writes.
     let bad = op(put_leased("h", "1", 777));
     two.nothing(always(vec![bad, op(range_at(9))]), "lease not found");
     two.nothing(always(vec![op(range_at(100_000))]), "no key changes");
@@ -302,7 +302,7 @@ fn entries_that_crash_members_halt() {
         ..range_at(0)
     };
     new.changes(always(vec![op(put("a", "")), nested(vec![op(undefined)])]));
-    // A defined target, or a place where only the proposer crashes, once.
+    // Harmless: a defined target, or a top-level Range, which only crashes the proposer, once.
     let range = |sort_order, sort_target| RangeRequest {
         sort_order,
         sort_target,
@@ -318,7 +318,7 @@ fn entries_that_crash_members_halt() {
 }
 
 #[test]
-fn a_kept_lease_that_is_gone_crashes_members() {
+fn ignore_lease_with_a_missing_lease_crashes_members() {
     let mut f = Fixture::new();
     let meta = KeyMeta {
         lease: LeaseId(99),
@@ -331,7 +331,7 @@ fn a_kept_lease_that_is_gone_crashes_members() {
 }
 
 #[test]
-fn compares_of_numbers() {
+fn numeric_compares_match_etcd() {
     let mut f = Fixture::new();
     f.changes(Op::Put(put("a", "2")));
     let version = TargetUnion::Version;
@@ -348,16 +348,16 @@ fn compares_of_numbers() {
         (2, 2, "a", TargetUnion::ModRevision(5), false),
         (0, 4, "b", TargetUnion::Lease(7), true),
         (1, 4, "b", TargetUnion::Lease(6), true),
-        // Absent keys count as zero.
+        // The fields of a missing key are zero.
         (0, 0, "no", version(0), true),
         (0, 1, "no", TargetUnion::CreateRevision(0), true),
         (2, 2, "no", TargetUnion::ModRevision(1), true),
         (0, 4, "no", TargetUnion::Lease(0), true),
-        // An operand of another target counts as zero.
+        // An operand of another target is treated as zero.
         (0, 0, "a", TargetUnion::ModRevision(2), false),
         (1, 0, "a", TargetUnion::ModRevision(2), true),
         (0, 4, "a", version(9), true),
-        // Unknown operators hold, unknown targets are equal.
+        // Unknown operators succeed, and unknown targets compare as equal.
         (4, 0, "a", version(77), true),
         (-1, 0, "no", version(77), true),
         (0, 5, "a", version(77), true),
@@ -374,7 +374,7 @@ fn compares_of_numbers() {
 }
 
 #[test]
-fn compares_of_values_by_equality() {
+fn value_equality_is_decided_by_digest() {
     let f = Fixture::new();
     let value = |value: &'static str| TargetUnion::Value(value.into());
     let rows = [
@@ -383,16 +383,16 @@ fn compares_of_values_by_equality() {
         (3, "a", value("1"), false),
         (3, "a", value("2"), true),
         (7, "a", value("2"), true),
-        // An equal value is neither greater nor less: no need to know it.
+        // An equal digest is neither greater nor less, so the value is not needed.
         (1, "a", value("1"), false),
         (2, "a", value("1"), false),
-        // Absent keys hold for no operator.
+        // A missing key fails with every operator.
         (0, "no", value(""), false),
         (1, "no", value(""), false),
         (2, "no", value("z"), false),
         (3, "no", value("1"), false),
         (9, "no", value("1"), false),
-        // No operand of its own is the empty value.
+        // An operand of another target is treated as the empty value.
         (3, "a", TargetUnion::Version(1), true),
     ];
     for (result, key, operand, expected) in rows {
@@ -414,7 +414,7 @@ fn compares_of_ranges_must_hold_for_every_key() {
         (over("b", ALL, 2), true),
         (over("a", b"b", 2), false),
         (over("b", b"d", 2), true),
-        // Nothing in it: compared once with zero.
+        // An empty range is compared once with zero.
         (over("x", b"z", 0), false),
         (over("z", b"a", -1), true),
     ];
@@ -439,7 +439,7 @@ fn values(of: &[(&'static str, Option<&'static str>)]) -> Values {
 }
 
 #[test]
-fn order_needs_values_and_asks_for_all_it_needs() {
+fn ordering_compare_requests_all_needed_values() {
     let mut f = Fixture::new();
     let ask = Op::Txn(txn(
         vec![by_order(1, "a", ALL, "0")],
@@ -457,7 +457,7 @@ fn order_needs_values_and_asks_for_all_it_needs() {
     let before = f.state.position();
     let asked = f.try_with(ask.clone(), &Values::default());
     assert_eq!(asked, needs(&["a", "b", "c"]));
-    // Keys that were provided are asked for again, together with the missing ones.
+    // Keys that were already provided are requested again, along with the missing ones.
     let some = values(&[("a", Some("1")), ("c", Some("3"))]);
     assert_eq!(f.try_with(ask.clone(), &some), needs(&["a", "b", "c"]));
     assert_eq!(f.state.position(), before);
@@ -469,7 +469,7 @@ fn order_needs_values_and_asks_for_all_it_needs() {
 }
 
 #[test]
-fn values_are_not_asked_for_when_another_compare_fails() {
+fn values_are_not_requested_when_another_compare_fails() {
     let mut f = Fixture::new();
     let changes = f.changes(Op::Txn(txn(
         vec![
@@ -483,7 +483,7 @@ fn values_are_not_asked_for_when_another_compare_fails() {
 }
 
 #[test]
-fn a_value_that_is_not_the_primarys_halts() {
+fn fetched_value_with_a_wrong_digest_halts() {
     let ask = Op::Txn(txn(vec![by_order(1, "a", b"", "0")], vec![], vec![]));
     for wrong in [Some("5"), None] {
         let mut f = Fixture::new();
@@ -533,12 +533,12 @@ fn a_compaction_that_loses_live_keys_halts() {
             first: ShownKey("b".into()),
         }
     );
-    // One below and one above are harmless.
+    // Compacting one revision below or above is harmless.
     for revision in [4, 6] {
         assert_eq!(f.done(compact(revision)).outcome, EntryOutcome::Effect);
     }
     assert_eq!(f.state.reputs().count(), 0);
-    // Neither is a key that was put first, or that did not exist when it was deleted.
+    // So is a key that was put before its delete, or that did not exist when it was deleted.
     f.changes(always(vec![op(put("b", "9")), op(delete("b", ""))]));
     f.changes(always(vec![op(delete("x", ALL)), op(put("y", "9"))]));
     for revision in [7, 8] {
@@ -547,7 +547,7 @@ fn a_compaction_that_loses_live_keys_halts() {
 }
 
 #[test]
-fn grants_store_the_raised_ttl() {
+fn grant_raises_the_ttl_to_the_minimum() {
     let mut f = Fixture::new();
     for (id, ttl, stored) in [
         (1, 1, 2),
@@ -596,7 +596,7 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
 }
 
 #[test]
-fn a_lease_checkpoint_is_noted_and_does_nothing() {
+fn lease_checkpoint_only_records_the_remaining_ttl() {
     let mut f = Fixture::new();
     let checkpoint = |id, remaining_ttl| etcdpb::LeaseCheckpoint { id, remaining_ttl };
     f.nothing(
@@ -661,7 +661,7 @@ fn kinds_without_effect_are_counted() {
 }
 
 #[test]
-fn entries_come_one_after_the_other() {
+fn entries_must_be_consecutive() {
     let mut f = Fixture::new();
     for index in [3, 4, 6] {
         let error = f.state.resolve(&entry(index, Op::Empty)).unwrap_err();
@@ -692,7 +692,7 @@ fn a_restored_state_equals_the_one_it_was_taken_from() {
 }
 
 #[test]
-fn long_keys_are_cut_in_messages() {
+fn long_keys_are_truncated_in_messages() {
     let key = ShownKey(vec![b'k'; 70].into());
     let shown = format!("\"{}\"... (70 bytes)", "k".repeat(64));
     assert_eq!(key.to_string(), shown);
